@@ -12,7 +12,7 @@ test:
     cargo test-framework
     tests/system/run
 
-# Checks single features, thread schedules, the programs of the releases and the instructions of the hot paths.
+# Checks single features, thread schedules, the programs of the release and the instructions of the hot paths.
 thorough:
     bash .ci/thorough
 
@@ -30,7 +30,7 @@ release-check *ARGS:
 links *ARGS:
     cargo run --release -p links -- "$@"
 
-# Runs the examples of each release with the current crates, and calls between each release and the current build.
+# Runs the examples and the guide of the release with the current crates, and calls between the release and the current build.
 released:
     bash .ci/check released-build released-run
 
@@ -56,7 +56,7 @@ bless:
 # Regenerates services/proto and node/proto, and refuses changes that break existing clients. Read the diff before you commit it.
 protos:
     cargo run -q --example schema -- write services/proto
-    UPDATE_PROTO=1 cargo test -q -p blixard-node --test daemon schemas_match
+    UPDATE_PROTO=1 cargo test -q -p blixard --test daemon schemas_match
 
 # Installs the tools for tests with other languages, below target/.
 tools:
@@ -103,16 +103,24 @@ bench-node *ARGS:
 
 # Runs ROUNDS rounds of a Raft cluster with random faults, and checks that no write is lost. The first run builds the released node.
 # `BLIXARD_SEED=.. just raft 1` repeats a round, and `RAFT_FAULTS=Damaged just raft` selects faults by the beginning of their names.
-raft ROUNDS="20" RELEASED="aaa05ce":
-    RAFT_ROUNDS={{ROUNDS}} bash .ci/check raft-{{RELEASED}}
+raft ROUNDS="20":
+    RAFT_ROUNDS={{ROUNDS}} bash .ci/check raft
 
 # Runs random sequences of repairs and faults on real nodes. `just repairs 1 37` repeats the seed 37.
 repairs COUNT="100" FIRST="1":
     tests/cli/control/sequences/run {{COUNT}} {{FIRST}}
 
+# Runs random commands and faults, and checks that they lose no marker in a disk, a snapshot or an image.
+inventory COUNT="100" FIRST="1":
+    tests/cli/control/sequences/run {{COUNT}} {{FIRST}} lose_no_marker_1
+
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
-upgrade RELEASED="aaa05ce":
-    bash .ci/check upgrade-{{RELEASED}}
+upgrade:
+    bash .ci/check upgrade
+
+# Runs three nodes of a commit, and stores their files in tests/stored/clusters. The first run builds that node.
+store COMMIT:
+    bash .ci/check store-{{COMMIT}}
 
 # Runs generated scenarios in the simulation. `just simulate 4711` prints the timeline of one seed.
 simulate SEEDS="0..100000":
@@ -138,7 +146,7 @@ bench-compile *CASES:
 instructions *ARGS:
     bash .ci/instructions {{ARGS}}
 
-# Packages the crates, runs the README's program and a node from them, and compiles the examples of all releases with them.
+# Packages the crates, runs the README's program and a node from them, and compiles the examples of the release with them.
 packages:
     bash .ci/packages
 
@@ -153,10 +161,6 @@ publish *ARGS:
 # Builds the Debian package in target/debian.
 deb:
     cli/debian/build
-
-# Compares the public API with that of a release. The first run builds cargo-semver-checks.
-semver RELEASED="aaa05ce":
-    bash .ci/check semver-{{RELEASED}}
 
 # Builds and opens the documentation of every public item.
 doc:

@@ -28,7 +28,7 @@ MUTANT = "target/mutant.patch"
 # Variables that shorten a check, or make it accept any result.
 WEAKENING = [
     *("NETWORK_TESTS", "PAIRS", "RAFT_FAULTS", "RAFT_ROUNDS", "SCHEDULE_SEEDS", "SEEDS"),
-    *("TRYBUILD", "UPDATE_COUNTS", "UPDATE_PROTO", "UPDATE_SNAPSHOTS"),
+    *("SERDE_PAIRS", "TRYBUILD", "UPDATE_COUNTS", "UPDATE_PROTO", "UPDATE_SNAPSHOTS"),
 ]
 # The queue that runs after all others, and the beginning of the names of queues with low priority.
 ALONE, IDLE = "alone", "idle-"

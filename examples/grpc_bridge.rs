@@ -72,7 +72,7 @@ mod generated {
 async fn main() -> Result<(), Box<dyn Error>> {
     println!("{}", WeatherService::descriptor().proto()?);
 
-    // One handler, served over both transports. Without `bind`, iroh would listen on all addresses.
+    // One handler, served over both transports. `bind` asks for iroh beside gRPC.
     let server = serve(WeatherServer::new(Station)).bind("127.0.0.1:0");
     let server = server.grpc("127.0.0.1:0").spawn().await?;
     let url = server.grpc_url().ok_or("the server has no URL")?;

@@ -2,7 +2,7 @@
 //!
 //! Run it with `cargo run --example image_share --features image`.
 //!
-//! To use a running cluster created by the example `node`, pass the folder of the cluster: `-- demo`. The last node
+//! To use a running cluster of `blixard node init`, pass the folder of the cluster: `-- demo`. The last node
 //! then fetches the image from the others. You can kill one of them during the transfer.
 
 use std::{
@@ -16,7 +16,9 @@ use std::{
 };
 
 use blixard_rpc::{
-    Reach, connect, serve,
+    Peer, Reach, Router, Status, connect,
+    middleware::{Authorize, Caller},
+    serve,
     transport::iroh::{EndpointAddr, IrohPeer, IrohServer, bind, presets},
 };
 use blixard_services::image::{
@@ -164,11 +166,20 @@ async fn fetch(
 /// images.
 async fn node(folder: &Path) -> Result<(ImageHost, ImagesClient), Box<dyn Error>> {
     let endpoint = Reach::Direct.endpoint().bind().await?;
-    let mut config = ImageConfig::new(folder).readers(|_| true);
+    // Only the node itself may call `Get`, so its callers may name any provider.
+    let mut config = ImageConfig::new(folder).readers(|_| true).any_provider();
     config.keep_free_bytes = 0;
     let host = ImageHost::open(config, endpoint.clone()).await?;
     let content = host.protocol();
-    let server = serve(host.server())
+    let own = Peer::from(endpoint.id());
+    let rule = move |caller: &Caller<'_>| match caller.method().map(|method| method.name()) {
+        Some("Locate" | "Vouch") => Ok(()),
+        _ if *caller.peer() == own => Ok(()),
+        _ => Err(Status::permission_denied(
+            "other nodes may only fetch images",
+        )),
+    };
+    let server = serve(Router::new().add(host.server()).layer(Authorize::new(rule)))
         .endpoint(endpoint)
         .iroh_with(|router| IrohServer::new(router).beside(image::ALPN, content))
         .spawn()

@@ -33,7 +33,7 @@ impl Greeter for MyGreeter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let router = Router::new().add(GreeterServer::new(MyGreeter));
-    let server = serve(router).spawn().await?;
+    let server = serve(router).allow_everyone().spawn().await?;
 
     // `GreeterClient` and its channel normally do everything that follows.
     let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;

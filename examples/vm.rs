@@ -3,7 +3,7 @@
 //!
 //! The client calls the node over iroh. Run it with `cargo run --example vm --features vm`.
 //!
-//! To use the first node of a cluster created by the example `node`, pass the folder of the cluster: `-- demo`. The
+//! To use the first node of a cluster of `blixard node init`, pass the folder of the cluster: `-- demo`. The
 //! node must offer the machine service over iroh: set `[migration] carry = "both"` in `demo/node-1.toml`.
 
 use std::{env, error::Error, fs, path::Path, time::Duration};
@@ -102,7 +102,7 @@ async fn life(vms: &VmsClient) -> Result<(), Box<dyn Error>> {
     watch.until(Some(VmState::Running)).await?;
 
     // Input is sent as a stream, and the output of the guest is received as a stream.
-    let (typed, input) = Streaming::channel(1);
+    let (typed, input) = Streaming::strict_channel(1);
     typed.send(request("demo", "")).await?;
     let mut console = vms.console(input).await?;
     read_until(&mut console, "READY").await?;

@@ -87,6 +87,17 @@ def commands() -> Iterator[bytes]:
         yield cbor(value)
 
 
+def serde_values() -> Iterator[bytes]:
+    raw = b"\xa1\x78\x1e$serde_json::private::RawValue" + cbor('{"a": [1.50]}')
+    yield from commands()
+    yield from (cbor({"Json": raw}), cbor({"Map": {1: {"kind": "Open", "a": b"\xc4\x82\1\2"}}}))
+    yield b'{"Put": {"key": [1], "later": 1}}'
+    yield (
+        b'{"Map": {"1": {"lease": null, "kind": "Open", "a": -1, "b": "\\n"}, '
+        b'"2": {"kind": "Later", "c": 1e3}}}'
+    )
+
+
 def claims(path: str) -> Iterator[bytes]:
     """Yields the claims of a client with other types: an id, and an id with its outline."""
     hashed = 0x811C9DC5
@@ -438,6 +449,7 @@ def python_client() -> Iterator[bytes]:
 
 if __name__ == "__main__":
     for seeds in (
+        serde_values,
         message_protobuf,
         message_postcard,
         raft,
@@ -455,7 +467,7 @@ if __name__ == "__main__":
         macros,
         python_client,
     ):
-        folder = Path(sys.argv[1], seeds.__name__)
+        folder = Path(sys.argv[1], "cbor" if seeds is serde_values else seeds.__name__)
         folder.mkdir(parents=True, exist_ok=True)
         for index, seed in enumerate(seeds()):
             (folder / f"seed-{index}").write_bytes(seed)

@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let book = Arc::new(Book::default());
             let router = book.router();
             let router = router.add(TalkServer::new(Talker::default()));
-            let server = IrohServer::new(router).spawn(endpoint);
+            let server = IrohServer::new(router.allow_everyone()).spawn(endpoint);
             println!("{}", server.peer().ticket());
             if let [calls] = calls {
                 let calls = calls.parse()?;

@@ -17,6 +17,7 @@ use crate::{
     error::{Error, Result},
     flags::{is_of_grpcurl, is_word, with_two_dashes},
     output::Output,
+    text::without_tickets,
 };
 
 /// Calls, inspects and forwards services over iroh and gRPC
@@ -145,7 +146,7 @@ impl Command {
     }
 }
 
-/// Removes passwords and tokens from the argument that an error repeats.
+/// Removes passwords, tokens and tickets from the argument that an error repeats.
 fn hide_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [
         ContextKind::InvalidValue,
@@ -158,5 +159,11 @@ fn hide_secrets(mut error: clap::Error) -> clap::Error {
             error.insert(kind, ContextValue::String(without_secrets(text)));
         }
     }
-    error
+    // Tips and the errors of parsers repeat arguments too.
+    let message = error.to_string();
+    let shown = without_tickets(&message);
+    if shown == message {
+        return error;
+    }
+    clap::Error::raw(error.kind(), shown.trim_start_matches("error: "))
 }

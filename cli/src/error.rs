@@ -73,6 +73,11 @@ pub(crate) const fn is_refusal(code: Code) -> bool {
     matches!(code, Code::PermissionDenied | Code::Unauthenticated)
 }
 
+/// Returns whether a refusal asks for another ticket. Advice about keys would then mislead.
+pub(crate) fn is_about_ticket(message: &str) -> bool {
+    message.contains("ticket")
+}
+
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         Self {

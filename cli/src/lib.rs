@@ -77,7 +77,7 @@ fn start_log(command: &Command) {
     if let Command::Cluster(command) = command
         && let Some(file) = command.served_file()
     {
-        return blixard_node::log::start(Some(file));
+        return blixard_node::config::log::start(Some(file));
     }
     let level = if command.is_server() {
         "blixard=info,blixard_rpc=warn"

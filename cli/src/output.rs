@@ -8,7 +8,10 @@ use std::{
 use blixard_rpc::status::OneLine;
 use serde_json::{Value, json};
 
-use crate::error::{Error, Exit, Result};
+use crate::{
+    error::{Error, Exit, Result},
+    text::without_tickets,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
@@ -84,6 +87,7 @@ impl Output {
             details,
             ..
         } = error;
+        let message = without_tickets(message);
         let line = match (code, message.is_empty()) {
             (None, true) => return,
             (None, false) => format!("error: {message}"),

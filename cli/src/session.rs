@@ -4,7 +4,6 @@ use std::{cell::Cell, future::pending, process, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use blixard_rpc::SizeLimits;
-use blixard_rpc::method::MAX_MESSAGE_BYTES;
 use blixard_rpc::{
     Channel, Layer as _, Metadata, Status,
     call::Request,
@@ -19,6 +18,8 @@ use crate::{
     error::{Error, Exit, Result},
     target::{Remote, TargetArgs},
 };
+
+const MAX_MESSAGE_BYTES: usize = 10 << 20;
 
 #[derive(Args, Debug)]
 pub(crate) struct SessionArgs {
@@ -59,8 +60,10 @@ impl SessionArgs {
         if let Some(watchdog) = watchdog {
             watchdog.abort();
         }
-        session.remote.close().await;
-        result.map_err(|error| session.remote.advise(error))
+        let closed = session.remote.close().await;
+        result
+            .and_then(|value| closed.map(|()| value))
+            .map_err(|error| session.remote.advise(error))
     }
 
     pub(crate) async fn open(&self, max_time: Option<Duration>) -> Result<Session> {

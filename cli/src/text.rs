@@ -28,21 +28,27 @@ pub(crate) fn read_file(path: &Path) -> io::Result<String> {
 
 /// Reads UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub(crate) fn read(reader: impl Read) -> io::Result<String> {
-    let bytes = read_bytes(reader)?;
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit))
-            .map(Result::ok)
-            .collect()
-    };
-    let text: Option<String> = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text
-        .filter(|text| !text.contains('\0'))
-        .ok_or_else(|| io::Error::other(NOT_TEXT))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    blixard_rpc::internal::small_file::text(&read_bytes(reader)?)
+}
+
+/// Replaces each word of a message that looks like a ticket, also a damaged one. Errors repeat arguments, and any of them can be a
+/// ticket in the wrong place.
+pub(crate) fn without_tickets(message: &str) -> String {
+    let is_gap = |c: char| !c.is_ascii_alphanumeric();
+    let shown = message.split_inclusive(is_gap).flat_map(|part| {
+        let (word, gap) = part.split_at(part.find(is_gap).unwrap_or(part.len()));
+        [if is_ticket(word) { "<ticket>" } else { word }, gap]
+    });
+    shown.collect()
+}
+
+fn is_ticket(word: &str) -> bool {
+    let count = |is_meant: fn(&u8) -> bool| word.bytes().filter(is_meant).count();
+    // Names of types and Base64 mix the cases. Keys and hashes are hexadecimal.
+    let is_base32 = count(u8::is_ascii_lowercase).min(count(u8::is_ascii_uppercase)) <= 2
+        && count(u8::is_ascii_hexdigit) < word.len();
+    let has_prefix = word.to_ascii_lowercase().contains("endpoint");
+    is_base32 && word.len() > if has_prefix { 32 } else { 64 }
 }
 
 /// Removes the white space, quotes and invisible characters around pasted text.

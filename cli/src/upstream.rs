@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use blixard_rpc::{
     Channel, Code, Dispatch, Layer as _,
+    internal::LogLimiter,
     middleware::{Next, from_fn},
-    observe::LogLimiter,
     status::OneLine,
 };
 
-use crate::target::Remote;
+use crate::{target::Remote, text::without_tickets};
 
 /// Logs when the server is unavailable.
 pub(crate) fn logged(channel: Channel) -> impl Dispatch {
@@ -35,7 +35,7 @@ pub(crate) async fn check(remote: &Remote) {
 }
 
 fn warn(event: &str, reason: &str) {
-    tracing::warn!("{}: {}", OneLine(&event), OneLine(&reason));
+    tracing::warn!("{}: {}", OneLine(&event), OneLine(without_tickets(reason)));
 }
 
 /// A warning that callers can cause. It appears at most every ten seconds.

@@ -33,7 +33,7 @@ use std::{env, fs, net::SocketAddr};
 use blixard_rpc::{
     NetworkConfig, SizeLimits,
     middleware::CallPolicy,
-    runner::{RunnerConfig, ServerConfig},
+    runner::ServerConfig,
     transport::grpc::{ClientTls, ServerTls},
 };
 use serde::{Deserialize, de::IgnoredAny};
@@ -64,19 +64,16 @@ fn settings(data: &[u8]) {
         String::from_utf8_lossy(data),
         support::file("input.toml", data),
     );
-    // `load` would open the files that the keys `*_file` name. An escape can hide such a key.
-    let _ = if text.contains("_file") || text.contains('\\') {
-        RunnerConfig::parse(&text, PREFIX, []).map(drop)
-    } else {
-        ServerConfig::load(Some(&path), PREFIX, &[]).map(drop)
+    // The settings would open the files that the keys `*_file` name. An escape can hide such a key.
+    if !text.to_lowercase().contains("_file") && !text.contains('\\') {
+        let _ = ServerConfig::load(Some(&path), PREFIX, &[]).map_err(|error| error.to_string());
+        let variables = text.lines().filter_map(|line| line.split_once('='));
+        let _ = ServerConfig::parse(
+            "",
+            PREFIX,
+            variables.map(|(name, value)| (name.into(), value.into())),
+        );
     }
-    .map_err(|error| error.to_string());
-    let variables = text.lines().filter_map(|it| it.split_once('='));
-    let _ = RunnerConfig::parse(
-        "",
-        PREFIX,
-        variables.map(|(name, value)| (name.into(), value.into())),
-    );
     if let Err(mistake) = file::ConfigFile::read(&path).and_then(|it| it.parse::<Settings>()) {
         assert!(!mistake.contains(char::is_control), "{mistake:?}");
     }

@@ -2,10 +2,7 @@
 
 #![no_main]
 
-use blixard_rpc::{
-    proto::encoded_limit_bytes,
-    transport::grpc::{Encoding, replay},
-};
+use blixard_rpc::{call::Encoding, internal::encoded_limit_bytes, transport::grpc::replay};
 use bytes::Bytes;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -10,7 +10,8 @@ use std::{io, sync::LazyLock, time::Duration};
 use blixard_fuzz::grpc::router;
 use blixard_rpc::{
     Peer,
-    transport::grpc::{Encoding, GrpcHandle, GrpcServer, Listener, Origins},
+    call::Encoding,
+    transport::grpc::{GrpcHandle, GrpcServer, Listener, Origins},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex},
@@ -48,9 +49,8 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(support::runtime);
 /// All inputs share a server, because its descriptors take longer to build than a call.
 static SERVER: LazyLock<(GrpcHandle, mpsc::Sender<DuplexStream>)> = LazyLock::new(|| {
     let (sender, receiver) = mpsc::channel(1);
-    let server = GrpcServer::new(router())
+    let server = GrpcServer::new(router().compress(Encoding::Gzip))
         .web(Origins::only(["https://example.org"]))
-        .connect_protocol()
-        .send_compressed(Encoding::ALL);
+        .connect_protocol();
     (server.spawn(Connections(receiver)), sender)
 });

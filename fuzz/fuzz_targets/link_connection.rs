@@ -17,9 +17,9 @@ use blixard_fuzz::grpc::{FuzzService, router};
 use blixard_rpc::{
     Peer,
     link::{
-        self, Broken, CallCount, CloseCode, Limits, Link, Packets, Peaks, RecvHalf, SendHalf,
-        Services, StreamCode,
+        self, Broken, CloseCode, Link, Packets, Peaks, RecvHalf, SendHalf, Services, StreamCode,
     },
+    transport::iroh::Limits,
     wire::WireError,
 };
 use bytes::Bytes;
@@ -44,7 +44,6 @@ fn check(data: &[u8]) {
         Arc::new(router()),
         Services::new([FuzzService::descriptor()]),
         Limits::default(),
-        Arc::new(CallCount::new(16)),
         &peaks,
         drain,
     );

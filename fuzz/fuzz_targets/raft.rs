@@ -23,20 +23,20 @@ mod format;
 #[rustfmt::skip]
 #[path = "../../raft-transport/src/openraft/framed.rs"]
 mod framed;
+#[path = "../../raft-transport/src/openraft/conversions.rs"]
+mod conversions;
 #[path = "../../raft-transport/src/openraft/member_info.rs"]
 mod member_info;
 #[path = "../../raft-transport/src/random.rs"]
 mod random;
 #[path = "../../raft-transport/src/openraft/store_id.rs"]
 mod store_id;
-#[path = "../../raft-transport/src/openraft/version/mod.rs"]
-mod version;
 #[path = "../../raft-transport/src/openraft/with_store.rs"]
 mod with_store;
 
-/// The path under which the included files import the differences between versions.
+/// The path under which the included files import the conversions.
 mod openraft {
-    pub(crate) use crate::version;
+    pub(crate) use crate::conversions;
 }
 
 mod platform {
@@ -83,13 +83,14 @@ fn entries<C: RaftTypeConfig<Entry: Clone + PartialEq>>(data: &[u8]) {
     let Ok((WithStore { message, store }, _)) = read_entries::<C>(input, applied) else {
         return;
     };
-    // Only postcard can carry an empty request whose log ids contradict each other.
-    let was_framed = input.starts_with(&[0xff; 10]);
-    let is_framed = was_framed || !message.entries.is_empty();
-    for (is_framed, is_careful) in [(was_framed, false), (is_framed, true)] {
+    // Only a heartbeat can have log ids that contradict each other.
+    if !input.starts_with(&[0xff; 10]) {
+        return assert!(message.entries.is_empty());
+    }
+    for is_careful in [false, true] {
         let mut splitter = Splitter::new(message.clone());
         splitter.is_careful = is_careful;
-        let sent = splitter.next(Some(is_framed), store).unwrap();
+        let sent = splitter.next(store).unwrap();
         assert!(splitter.is_done());
         let (back, unreadable) = read_entries::<C>(&sent, None).unwrap();
         assert_eq!(unreadable.map(|it| it.cause), None);
@@ -109,16 +110,14 @@ fn snapshot<C: RaftTypeConfig>(input: &[u8]) {
         return;
     };
     let (vote, meta) = &read.message;
-    for is_framed in [false, true] {
-        let sent = write_snapshot::<C>(vote, meta, is_framed, read.store).unwrap();
-        assert_eq!(read_snapshot::<C>(&sent).unwrap(), read);
-    }
+    let sent = write_snapshot::<C>(vote, meta, read.store).unwrap();
+    assert_eq!(read_snapshot::<C>(&sent).unwrap(), read);
 }
 
 /// Reads the input as each message that can have notes.
 fn notes(input: &[u8]) {
     round_trip::<Noted<WithStore<AppendEntriesRequest<Basic>>>>(input);
-    round_trip::<Noted<WithStore<version::HeartbeatResponse<Basic>>>>(input);
+    round_trip::<Noted<WithStore<conversions::HeartbeatResponse<Basic>>>>(input);
     round_trip::<Noted<WithStore<VoteRequest<Basic>>>>(input);
     // `roster::ask` reads the roster in the same way, but needs a transport.
     type Roster = (Part<Option<engine::LogId>>, BTreeMap<MemberId, MemberInfo>);

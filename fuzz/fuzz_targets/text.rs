@@ -50,11 +50,10 @@ use std::{
 };
 
 use blixard_rpc::{
-    Code, Metadata, NetworkConfig, Reach,
+    Code, Group, Metadata, NetworkConfig, Reach,
     call::KeyId,
-    duration,
+    internal::parse_duration,
     observe::TraceContext,
-    setup::Group,
     status::{OneLine, without_secrets},
     transport::{
         grpc::GrpcPeer,
@@ -221,8 +220,8 @@ fn proxies(text: &str) {
 }
 
 fn values(text: &str) {
-    if let Some(value) = duration::parse(text) {
-        let back = duration::parse(&format!("{}ms", value.as_millis()));
+    if let Some(value) = parse_duration(text) {
+        let back = parse_duration(&format!("{}ms", value.as_millis()));
         assert_eq!(back.unwrap().as_millis(), value.as_millis());
     }
     if let Some(bytes) = size::parse(text) {

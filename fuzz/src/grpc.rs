@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Code, Result, Router, Streaming, iroh_service,
-    proto::encoded_limit_bytes,
-    transport::grpc::{Encoding, replay},
+    Code, Result, Router, Streaming, call::Encoding, internal::encoded_limit_bytes, iroh_service,
+    transport::grpc::replay,
 };
 use bytes::{Bytes, BytesMut};
 

@@ -6,7 +6,7 @@ use blixard_rpc::{
     Message, Metadata, Priority, Status,
     codec::Codec,
     link,
-    method::Fingerprint,
+    schema::Fingerprint,
     status::Detail,
     wire::{
         FrameType, Header, Hello, MethodRef, RequestHead, RequestId, ResponseHead, StatusHead,
@@ -142,6 +142,7 @@ fn hello(services: usize) -> BytesMut {
             .map(|n| (format!("s{n}"), Fingerprint([7; 16])))
             .collect(),
         draining: services == 3,
+        ..Hello::default()
     }
     .encode(&mut out);
     out

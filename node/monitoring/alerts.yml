@@ -86,21 +86,21 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} machines of {{ $labels.instance }} are {{ $labels.state }}"
-          description: "blixard_vm_problem names the machines. The status page and the log contain the reasons."
+          description: "blixard_vm_problem has the UUIDs or names of the machines. `blixard vm show` and the log contain the reasons."
       - alert: BlixardMachinePaused
         expr: blixard_vm_problem{state="paused"}
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "the hypervisor has paused machine {{ $labels.machine }} of {{ $labels.instance }}"
-          description: "The disk may be full. The status page and the log contain the reason."
+          description: "The disk may be full: check `blixard trash ls`. The log contains the reason."
       - alert: BlixardImageChanged
         expr: blixard_image_images{state="changed"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} shared images of {{ $labels.instance }} were modified"
-          description: "The files were modified or deleted: share them again. The method List of blixard.image.v1.ImageService returns their names."
+          summary: "{{ $value }} images of {{ $labels.instance }} are damaged or gone"
+          description: "`blixard image ls` names them. Check the disk, and fetch or share them again."
       - alert: BlixardReloadRefused
         expr: blixard_node_last_reload_refused == 1
         labels: { severity: ticket }

@@ -26,7 +26,7 @@ pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
 
 /// Replaces the content of a file atomically.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let new = path.with_extension(format!("{}.new", std::process::id()));
+    let new = beside(path, &format!(".{}.new", std::process::id()));
     layout::write_private(&new, text)?;
     rename(&new, path)
 }
@@ -63,6 +63,32 @@ fn sync_name(path: &Path) -> io::Result<()> {
         Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied) => Ok(()),
         synced => synced,
     }
+}
+
+/// Writes a file that only its owner can read, like [`append_sparse`], and syncs it.
+pub(crate) fn write_sparse(path: &Path, data: &mut dyn io::Read) -> io::Result<()> {
+    let (file, mut part) = (
+        blixard_services::redb_recovery::create_file(path)?,
+        Vec::new(),
+    );
+    while io::Read::read_to_end(&mut io::Read::take(&mut *data, 1 << 20), &mut part)? > 0 {
+        append_sparse(&file, &part)?;
+        part.clear();
+    }
+    sync(path)
+}
+
+/// Appends data to a file. Data that consists of zeros takes no space.
+pub(crate) fn append_sparse(file: &File, data: &[u8]) -> io::Result<()> {
+    static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+    let mut at = file.metadata()?.len();
+    for block in data.chunks(ZEROS.len()) {
+        if *block != ZEROS[..block.len()] {
+            std::os::unix::fs::FileExt::write_all_at(file, block, at)?;
+        }
+        at += block.len() as u64;
+    }
+    file.set_len(at)
 }
 
 /// Folder that is deleted on drop.

@@ -10,7 +10,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use blixard_rpc::{small_file, transport::iroh::SecretKey};
+use blixard_rpc::{internal::small_file, transport::iroh::SecretKey};
 use blixard_services::data_folder::file_identity;
 
 use crate::durable;

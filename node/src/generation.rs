@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use blixard_rpc::{Result, Status, small_file};
+use blixard_rpc::{Result, Status, internal::small_file};
 
 use crate::durable;
 
@@ -23,10 +23,19 @@ pub(crate) struct Generation {
 impl Generation {
     /// Fails if the file exists but is unusable, because its owner would then accept the members from before the recovery.
     pub(crate) fn open(folder: &Path) -> Result<Self, String> {
-        let file = folder.join("generation");
+        Self::in_file(folder.join("generation"))
+    }
+
+    /// Opens the generation that a node notes beside its key, so that it outlives the data folder.
+    pub(crate) fn of_host(key_file: Option<&Path>) -> Result<Option<Self>, String> {
+        key_file
+            .map(|key| Self::in_file(durable::beside(key, ".generation")))
+            .transpose()
+    }
+
+    fn in_file(file: PathBuf) -> Result<Self, String> {
         let term = match small_file::read_to_string(&file) {
             Ok(text) => text
-                .trim_start_matches('\u{feff}')
                 .trim()
                 .parse()
                 .map_err(|_| "it contains no term".to_owned()),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    small_file,
+    internal::small_file,
     transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -149,10 +149,7 @@ impl Layout {
             urls.extend(words.next().map(|url| (member.id, url.to_owned())));
             Some(member)
         };
-        let lines = text
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .filter(|it| !it.trim().is_empty());
+        let lines = text.lines().filter(|it| !it.trim().is_empty());
         let members = lines.map(|line| parse(line).ok_or_else(|| io::Error::other(format!(
             "the file `members` has the line {:?}: expected are an id, a key and two addresses with ports",
             String::from_iter(line.chars().take(200))
@@ -278,7 +275,7 @@ pub(crate) fn reserve(ip: impl Into<IpAddr>, port: u16) -> io::Result<TcpListene
 /// # Errors
 ///
 /// Returns an error if no port is free.
-pub fn free_addresses(members: u64) -> io::Result<Vec<(SocketAddr, SocketAddr)>> {
+pub(crate) fn free_addresses(members: u64) -> io::Result<Vec<(SocketAddr, SocketAddr)>> {
     // Keep all sockets open until every port is chosen, so that the ports are different.
     let mut held = Vec::new();
     let mut addresses = Vec::new();
@@ -320,7 +317,7 @@ fn identity(
 /// # Errors
 ///
 /// Returns an error if the folder cannot be created.
-pub fn create_folder(folder: &Path) -> io::Result<()> {
+pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -332,7 +329,7 @@ pub fn create_folder(folder: &Path) -> io::Result<()> {
 /// # Errors
 ///
 /// Returns an error if the file cannot be written.
-pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let options = options.write(true).create(true).truncate(true).mode(0o600);
     options.open(path)?.write_all(text.as_bytes())

@@ -10,9 +10,10 @@ use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
     call::Request,
     inspect::InspectService,
+    internal::small_file,
     middleware::{Caller, Measure, Next, from_fn},
     observe::Metrics,
-    runner::{Carry, MigrationStrategy, Running, ServerConfig},
+    runner::{Carry, MigrationStrategy, Running},
     status::OneLine,
     transport::iroh::{Endpoint, IrohServer},
 };
@@ -23,6 +24,7 @@ use blixard_services::{
     image::{self, ImageConfig, ImageFormat, ImageHost, Images as _, Provider},
     node::{Components, Condition, Watched},
     status::{Connections, StatusReports},
+    trash::Trash,
     vm::{Accelerator, DiskFormat, HostConfig, Qemu, QemuConfig, VmHost},
 };
 use iroh_metrics::Registry;
@@ -45,12 +47,12 @@ use crate::{
         ConfigFile, ImageSettings, MemberSettings, NodeConfig, PageSettings, VmSettings, log,
         over_both,
     },
-    control::{self, ControlHost, ControlServer, OwnFolder, Publisher, Routing, Shared},
+    control::{self, ControlHost, ControlServer, Holdings, OwnFolder, Publisher, Routing, Shared},
     disabled::Disabled,
     folders::Folders,
     generation::Generation,
     monitor::{
-        Events, Host,
+        Events, Host, PageKeys,
         carried::Carried,
         distance::Distances,
         metrics::{Reloads, Sources},
@@ -128,14 +130,11 @@ impl Node {
     ///
     /// Returns an error if the file is invalid or a resource cannot be opened.
     pub async fn start(file: &Path) -> Result<Self, Failure> {
-        let (
-            mut config,
-            hosts,
-            ServerConfig {
-                network, limits, ..
-            },
-        ) = NodeConfig::load_all(file)?;
+        let mut config = NodeConfig::load(file)?;
         let loaded = ConfigFile::read(file)?;
+        config
+            .check_key()
+            .map_err(|why| format!("{}: {why}", file.display()))?;
         let data = &config.node.data;
         let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
         let folder = folder.map_err(|error| format!("node.data: {error}"))?;
@@ -146,6 +145,10 @@ impl Node {
             )
             .into());
         }
+        control::remove_drafts(data);
+        let trash = Trash::new(data).kept_for(Duration::from_secs(
+            86_400 * u64::from(config.node.trash_days.get()),
+        ));
         let image_folders = config
             .vm
             .iter()
@@ -156,7 +159,7 @@ impl Node {
         let mut disabled = Disabled::default();
 
         // Before the certificate is read, so that a node starts after its certificate has expired.
-        let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
+        let tls = config.server.tls();
         let renewal = tls.map(|tls| Renewal::start(tls, NODE_VALIDITY));
         let certificates = Holder {
             folder: config.authority_folder(),
@@ -167,14 +170,12 @@ impl Node {
         // The endpoint, and the connections to other members.
         let connections = Connections::new();
         let endpoint = if config.needs_iroh() {
-            let builder = config.runner.iroh.builder_with(&network)?;
-            let builder = builder.hooks(connections.clone());
+            let builder = config.server.endpoint()?.hooks(connections.clone());
             let bound = builder.bind().await.map_err(|error| {
                 let address = config
-                    .runner
-                    .iroh
-                    .bind
-                    .map(|it| format!(" = {it}"))
+                    .server
+                    .iroh_bind()
+                    .map(|address| format!(" = {address}"))
                     .unwrap_or_default();
                 format!("iroh.bind{address}: {error:#}: {PORT_HINT}")
             });
@@ -182,7 +183,7 @@ impl Node {
         } else {
             None
         };
-        let dialler = Dialler::with_network(&config, endpoint.as_ref(), &network)?;
+        let dialler = Dialler::new(&config, endpoint.as_ref())?;
         let transport = dialler.transport(&config)?;
 
         // The access rules for calls and images.
@@ -195,7 +196,7 @@ impl Node {
         let replica = Replica::open(&transport, &data.join("raft"), members).await?;
         let replica = Arc::new(replica);
         folders.hold(&["identity", "raft/log.redb", "raft/state.redb"]);
-        let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), data).await?;
+        let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), &config).await?;
         let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
         let shared = Shared::new(
             config.node.id,
@@ -218,12 +219,17 @@ impl Node {
             (Some(settings), Some(endpoint)) => {
                 let used = config.vm.is_some().then(|| Arc::clone(&used));
 
-                let providers = hosts.providers.iter().map(Provider::from);
+                let providers = settings.providers.iter().map(Provider::from);
+                // Other members report the relays of this node as a part of their addresses.
+                let own_relays = config.server.network.relays();
+                let own_relays = own_relays.iter().map(ToString::to_string);
+                let relays = Vec::from_iter(settings.relays.iter().cloned().chain(own_relays));
                 let config = ImageConfig::new(data)
+                    .trash(trash.clone())
                     .access(&access)
                     .members(others(config.node.id, directory.clone()))
                     .providers(providers)
-                    .relays(hosts.relays);
+                    .relays(relays);
                 let opened = open_images(settings, config, endpoint, used).await;
                 disabled.unless_damaged("images", IMAGES, opened, &components)?
             }
@@ -239,15 +245,16 @@ impl Node {
                 let images = images.clone();
                 let images =
                     images.map(|images| (images, others(config.node.id, directory.clone())));
-                let host =
-                    HostConfig::default().health_check_addresses(hosts.health_check_addresses);
+                let host = HostConfig::default()
+                    .health_check_addresses(settings.health_check_addresses.clone());
                 let (creator, receiver) = (publisher.clone(), publisher.clone());
                 let checked = Arc::clone(&folders);
                 let qemu = QemuConfig::new(data)
-                    .bridges(hosts.bridges)
-                    .port_addresses(hosts.port_addresses);
+                    .bridges(settings.bridges.clone())
+                    .port_addresses(settings.port_addresses.clone());
                 let host = host
-                    .exclusive_disks()
+                    .trash(trash.clone())
+                    .copied(replica.is_in_doubt())
                     .verified_storage(move || checked.check().map_err(Status::failed_precondition))
                     .before_create(move |vm| creator.clone().claim(vm))
                     .before_receive(move |vm| receiver.clone().announce(vm));
@@ -266,6 +273,8 @@ impl Node {
         // A new image folder gets its label before the node is ready. The probe reports a wrong one.
         let _ = folders.check();
         let distances = Distances::default();
+        let members = directory.clone();
+        let is_member = move |id| members.members().iter().any(|it| it.id == id);
         let mut watched = probes::start(
             &config,
             &components,
@@ -274,7 +283,7 @@ impl Node {
                 Arc::clone(&own_folder),
                 directory.clone(),
             ),
-            (&transport, distances.clone()),
+            (&transport, is_member, distances.clone()),
             endpoint.as_ref(),
             machines.as_ref(),
         );
@@ -283,6 +292,7 @@ impl Node {
             folders,
             Arc::clone(&replica),
             machines.clone(),
+            images.clone(),
         ));
         let reports = StatusReports::new(VERSION)
             .cluster(cluster.clone())
@@ -291,7 +301,6 @@ impl Node {
         // The metrics and the router.
         let (calls, carried) = (Metrics::new(), Carried::default());
         let mut router = Router::new()
-            .limits(limits)
             .add(components.server())
             .add(components.reporter().server())
             .add(reports.server())
@@ -314,10 +323,17 @@ impl Node {
             runs_machines: config.vm.is_some(),
             copies: data.join("machines.copy.new"),
         });
-        let guard = shared.clone();
+        let holdings = Holdings {
+            machines: machines.clone(),
+            images: images.clone(),
+            trash,
+            lacks_machines: config.vm.is_some() && machines.is_none(),
+            lacks_images: config.images.is_some() && images.is_none(),
+        };
+        let (guard, own) = (shared.clone(), holdings.clone());
         let host = host
-            .images(config.vm.as_ref().map(|it| it.images.as_path()))
-            .guarded(move |id, how| control::check_departure(guard.clone(), id, how));
+            .images(images.clone())
+            .guarded(move |id, how| control::check_departure(guard.clone(), own.clone(), id, how));
         let (reloads, raft) = (Arc::new(Reloads::default()), cluster.clone());
         let sources = Sources {
             reloads: Arc::clone(&reloads),
@@ -343,9 +359,18 @@ impl Node {
         let routing = Arc::new(Routing::new(
             shared.clone(),
             transport.clone(),
-            config.runner.mode,
+            config.server.mode,
             services,
         )?);
+        let roles = gate.clone();
+        let page = match (config.node.metrics, config.key_file()) {
+            (Some(address), Some(key)) => Some(PageKeys::new(
+                address,
+                &small_file::read(key)?,
+                move |key| roles.covers(key, Role::Viewer),
+            )),
+            _ => None,
+        };
         let control = ControlHost {
             shared: shared.clone(),
             routing: Arc::clone(&routing),
@@ -353,8 +378,8 @@ impl Node {
             gate: gate.clone(),
             admissions: admissions.clone(),
             raft: transport.clone(),
-            machines: machines.clone(),
-            runs_machines: config.vm.is_some(),
+            holdings,
+            page: page.clone(),
             certificates: certificates.clone(),
             data: Arc::new(data.clone().into()),
             started: std::time::Instant::now(),
@@ -375,41 +400,37 @@ impl Node {
             .layer(gate.clone())
             .layer(carried)
             .layer(Measure::server(&calls));
-        config.runner.migration = served(&config, &disabled);
-        let router = network
-            .max_silence()
-            .into_iter()
-            .fold(router, Router::max_silence);
+        config.server.migration = served(&config, &disabled);
         let runner = match &endpoint {
             Some(endpoint) => {
                 let contents = images.as_ref().map(ImageHost::protocol);
-                let network = network.clone();
                 let server = move |router| {
-                    let server = IrohServer::new(router).network(network);
+                    let server = IrohServer::new(router);
                     match contents {
                         Some(contents) => server.beside(image::ALPN, contents),
                         None => server,
                     }
                 };
                 let served = endpoint.clone();
-                config.runner.runner_on(router, served, server).await?
+                config.server.runner_on(router, served, server).await?
             }
-            None => config.runner.runner(router).await?,
+            None => config.server.runner(router).await?,
         };
-        let configured = (config.runner.migration.clone(), config.carry());
+        let configured = (config.server.migration.clone(), config.carry());
         routing.configure(configured, loaded.is_pinned()?, |strategy| {
             routing.served.set(strategy);
             Ok(())
         })?;
         let running = runner.migration(routing.served.clone()).start()?;
         let (sources, events) = (Arc::new(sources), Events::default());
-        if let Some(address) = config.node.metrics {
+        if let Some((address, keys)) = config.node.metrics.zip(page) {
             let shared = shared.clone();
             let site = Site {
                 others: Box::new(move || Box::pin(control::others(shared.clone()))),
                 sources: Arc::clone(&sources),
                 events: events.clone(),
-                host: Some(Host::new(data.clone(), certificates)),
+                host: Host::new(data.clone(), certificates),
+                keys,
                 settings: PageSettings::of(&loaded)?,
             };
             let bound = site.serve(address).await;
@@ -429,6 +450,7 @@ impl Node {
         let members = directory.clone();
         tasks.spawn(distances.measure(transport.clone(), move |id| members.channel(id).ok()));
         if let Some(endpoint) = endpoint.clone() {
+            let network = config.server.network.clone();
             tasks.spawn(async move { network.join_relays(&endpoint).await });
         }
         tasks.spawn(control::find_moved_members(shared.clone()));
@@ -454,7 +476,7 @@ impl Node {
         Ok(Self {
             running,
             endpoint,
-            grace: config.runner.shutdown_grace,
+            grace: config.server.shutdown_grace,
             calls,
             routing,
             gate,
@@ -623,7 +645,7 @@ async fn without_calls(calls: &Metrics, earliest: Instant) {
 fn served(config: &NodeConfig, disabled: &Disabled) -> MigrationStrategy {
     // A node without data must accept the log on any transport to which the cluster has moved.
     let strategy = over_both(
-        disabled.without(&config.runner.migration),
+        disabled.without(&config.server.migration),
         "blixard.raft.v1.RaftService",
     );
     strategy
@@ -644,7 +666,7 @@ fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
     let text = format!(
         "{shown} and {}: mode {}, data in {}{}",
         file.display(),
-        config.runner.mode.name(),
+        config.server.mode.name(),
         config.node.data.display(),
         page.unwrap_or_default()
     );

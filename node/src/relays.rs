@@ -6,7 +6,8 @@ use std::{
 };
 
 use blixard_rpc::{
-    NetworkConfig, Reach, small_file,
+    NetworkConfig, Reach,
+    internal::small_file,
     transport::iroh::{RelayUrl, parse_relay},
 };
 use clap::Args;
@@ -60,10 +61,7 @@ impl Relays {
                 .map_err(|error| unreadable(&folder.join(name), &error)),
         };
         let urls = read(URLS_FILE)?.unwrap_or_default();
-        let urls = urls
-            .trim_start_matches('\u{feff}')
-            .split_whitespace()
-            .map(url);
+        let urls = urls.split_whitespace().map(url);
         let urls = urls.collect::<Result<_, _>>();
         Ok(Self {
             urls: urls.map_err(|why| format!("{}: {why}", folder.join(URLS_FILE).display()))?,

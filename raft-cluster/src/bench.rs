@@ -5,13 +5,12 @@ use std::{error::Error, fs, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use crate::{
-    api::Node,
     client::Client,
-    layout::Layout,
     load::Load,
     process::Processes,
     show::{check, elected},
 };
+use blixard_node::{layout::Layout, replica::api::Node};
 
 /// Runs the benchmark.
 ///

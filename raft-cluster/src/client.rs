@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     CallOptions, Channel, Pool, Status,
-    transport::iroh::{IrohConnector, LivenessConfig, SecretKey, bind, presets},
+    transport::iroh::{IrohConnector, LivenessConfig, bind, presets},
 };
 use tokio::{
     sync::watch,
@@ -12,9 +12,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    api::{KvError, Node, NodeClient, NodeStatus},
+use blixard_node::{
     layout::Layout,
+    replica::api::{KvError, Node, NodeClient, NodeStatus},
 };
 
 /// Outcome of a write.
@@ -40,11 +40,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client with its own endpoint.
+    /// Creates a client with its own endpoint, which has the key of the cluster's client.
     ///
     /// # Errors
     ///
-    /// Returns an error if the endpoint cannot be bound.
+    /// Returns an error if the key cannot be read or the endpoint cannot be bound.
     pub async fn new(layout: &Layout) -> Result<Self, Box<dyn std::error::Error>> {
         Self::with_liveness(layout, LivenessConfig::default()).await
     }
@@ -53,12 +53,12 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns an error if the endpoint cannot be bound.
+    /// Returns an error if the key cannot be read or the endpoint cannot be bound.
     pub async fn with_liveness(
         layout: &Layout,
         liveness: LivenessConfig,
     ) -> Result<Self, Box<dyn std::error::Error>> {
-        let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
+        let endpoint = bind(presets::Minimal, layout.client_secret()?).await?;
         let connector = IrohConnector::new(endpoint)
             .connect_timeout(Duration::from_millis(500))
             .liveness(liveness);

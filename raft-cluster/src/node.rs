@@ -2,13 +2,11 @@
 
 use std::{fmt, net::SocketAddr, path::Path, time::Duration};
 
-pub use blixard_node::{
-    Failure,
-    replica::{ClusterMembership, Members, Replica},
-};
+use blixard_node::{Failure, replica::Replica};
 use blixard_raft_transport::{Member, Network, Transport, TransportConfig};
 use blixard_rpc::{
     Router,
+    middleware::{Authorize, Caller},
     runner::{Mode, ServiceRunner},
     transport::{
         grpc::{ClientTls, GrpcConnector, GrpcPeer, GrpcServer, ServerTls},
@@ -18,7 +16,7 @@ use blixard_rpc::{
 use blixard_services::node::{Components, Weight};
 use tokio::net::TcpListener;
 
-use crate::{api::NodeServer, layout::Layout, process::READY};
+use blixard_node::{READY, layout::Layout, replica::api::NodeServer};
 
 /// Binds the iroh endpoint of a member, with its own key and address.
 ///
@@ -117,12 +115,20 @@ pub async fn run_with(folder: &Path, id: u64, election_timeout: Duration) -> Res
     let raft = components.add("raft", Weight::Essential);
     let _watched = raft.watched(condition, LOOK);
 
+    // Only the members and the client of the cluster may call.
+    let (members, client) = (transport.members_only(), layout.client_secret()?.public());
+    let rule = Authorize::new(move |caller: &Caller<'_>| match caller.peer().key() {
+        Some(key) if key == client.as_bytes() => Ok(()),
+        _ => members(caller),
+    });
+
     // Both transports are always served. The mode of the Raft transport only selects how this node sends its own
     // messages.
     let router = Router::new()
         .add(components.server())
         .add(replica.raft_server())
-        .add(NodeServer::new(replica));
+        .add(NodeServer::new(replica))
+        .layer(rule);
     let tls = server_tls(&layout, id)?;
     let listener = TcpListener::bind(me.grpc).await;
     let listener = listener.map_err(|error| taken(id, me.grpc, &error))?;

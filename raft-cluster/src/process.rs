@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, io, process::Stdio, time::Duration};
 
-pub use blixard_node::READY;
+use blixard_node::READY;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
     time::{sleep, timeout},
 };
 
-use crate::layout::Layout;
+use blixard_node::layout::Layout;
 
 /// Processes of a cluster. Dropping this value kills them.
 #[derive(Debug)]

@@ -14,13 +14,12 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{interval, sleep};
 
 use crate::{
-    api::Node,
     client::Client,
-    layout::Layout,
     load::{Book, Load, Measured},
     process::Processes,
     table::Table,
 };
+use blixard_node::{layout::Layout, replica::api::Node};
 
 /// Number of concurrent writers.
 const WRITERS: usize = 32;

@@ -5,9 +5,9 @@ use std::{
     io::{self, IsTerminal, Write as _},
 };
 
-use crate::{
-    api::{NodeStatus, PeerStatus},
+use blixard_node::{
     layout::{Layout, Member},
+    replica::api::{NodeStatus, PeerStatus},
 };
 
 /// A table that replaces its previous version on a terminal.

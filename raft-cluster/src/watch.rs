@@ -9,13 +9,12 @@ use tokio::{
 };
 
 use crate::{
-    api::Node,
     client::Client,
-    layout::Layout,
     load::Load,
     show::{VALUE_BYTES, check},
     table::Table,
 };
+use blixard_node::{layout::Layout, replica::api::Node};
 
 const WRITERS: usize = 8;
 

@@ -2,19 +2,19 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use blixard_rpc::{Result, Status, backoff::Backoff, runner::Mode};
+use blixard_rpc::{Backoff, Result, Status, runner::Mode};
 use blixard_services::raft::MAX_CLUSTER_BYTES;
 
 use crate::{class::Class, member::MemberId};
 
 /// Maximum number of messages in a batch.
-pub const MAX_BATCH_MESSAGES: usize = 100;
+pub(crate) const MAX_BATCH_MESSAGES: usize = 100;
 
 /// Maximum size of a batch, in bytes. A single larger message is allowed, up to [`MAX_PAYLOAD_BYTES`](crate::MAX_PAYLOAD_BYTES).
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 
 /// Maximum batching window.
-pub const MAX_WINDOW: Duration = Duration::from_millis(10);
+pub(crate) const MAX_WINDOW: Duration = Duration::from_millis(10);
 
 /// Size of a snapshot chunk, in bytes. An interrupted upload resumes after the last complete chunk.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -50,7 +50,7 @@ pub struct TransportConfig {
     ///
     /// The number of one-way messages is also limited by the round-trip time: to 512 per millisecond, but not to less than 1024.
     pub in_flight: QueueLimits,
-    /// Time for which log messages are held back so that more of them share a batch, at most [`MAX_WINDOW`]. The default is 0 ms.
+    /// Time for which log messages are held back so that more of them share a batch, at most 10 ms. The default is 0 ms.
     ///
     /// With zero, a batch is sent whenever the stream accepts one. Under load this also produces large batches.
     pub append_window: Duration,
@@ -80,8 +80,10 @@ pub struct QueueLimits {
 /// Settings for sending and receiving snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotConfig {
-    /// Directory for incoming snapshots. At start, the transport removes files that an earlier run of the same member has left there. The
-    /// default is the system's temporary directory, where a restarted member finds its files again.
+    /// Directory for incoming snapshots. At start, the transport removes files that an earlier run of the same member has left there.
+    ///
+    /// The default is an empty path, which stands for `incoming` in the data folder of the openraft adapter. With other storage, it stands for
+    /// the system's temporary directory, or for `/var/tmp` if the former is in memory. If both are, the member refuses snapshots.
     ///
     /// The directory should be on the same file system as the engine's snapshots, so that a snapshot can be moved instead of copied.
     pub directory: PathBuf,
@@ -210,7 +212,7 @@ impl TransportConfig {
 impl Default for SnapshotConfig {
     fn default() -> Self {
         Self {
-            directory: std::env::temp_dir(),
+            directory: PathBuf::new(),
             bytes_per_second: Some(100 * 1024 * 1024),
             max_bytes: 64 * 1024 * 1024 * 1024,
             idle_timeout: Duration::from_secs(10),
@@ -223,13 +225,6 @@ impl Default for SnapshotConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_default_directory_is_the_same_after_a_restart() {
-        let directory = SnapshotConfig::default().directory;
-        let process = std::process::id().to_string();
-        assert!(!directory.to_string_lossy().contains(&process));
-    }
 
     #[test]
     fn errors_name_the_invalid_setting() {

@@ -122,6 +122,21 @@ pub trait Engine: Send + Sync + 'static {
         let _ = event;
     }
 
+    /// Answers the leader's question whether this member can read some commands. An engine that wraps another one passes the call on.
+    ///
+    /// # Errors
+    /// Returns `UNIMPLEMENTED` if the engine cannot tell. The leader then accepts commands without asking this member.
+    fn check(
+        &self,
+        from: MemberId,
+        question: RaftMessage,
+    ) -> impl Future<Output = Result<RaftMessage>> + Send {
+        let _ = (from, question);
+        ready(Err(Status::unimplemented(
+            "the engine does not check commands",
+        )))
+    }
+
     /// Returns state that the sending side of an adapter needs. That side is created before the engine, and knows only the transport.
     #[doc(hidden)]
     fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {

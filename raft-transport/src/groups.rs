@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use blixard_rpc::{Context, Result, Status, Streaming};
+use blixard_rpc::{Context, Result, Status, Streaming, middleware::Caller};
 use blixard_services::raft::{
     MessageBatch, MessageReceipt, Raft, RaftMessage, RaftRequest, RaftServer, SnapshotPart,
     SnapshotProgress,
@@ -73,7 +73,17 @@ impl Groups {
     /// Returns the service for the router.
     #[must_use]
     pub fn server(&self) -> RaftServer<Self> {
-        RaftServer::new(self.clone())
+        RaftServer::new(self.clone()).for_known_peers(|it, caller| {
+            lock(&it.0)
+                .values()
+                .any(|group| group.transport.shared().knows(caller))
+        })
+    }
+
+    /// Returns the rule that admits the members of all served groups, like [`Transport::members_only`].
+    pub fn members_only(&self) -> impl Fn(&Caller<'_>) -> Result<()> + Clone + Send + Sync + use<> {
+        let groups = self.clone();
+        move |caller| groups.check_member(caller.peer())
     }
 
     /// Returns the [metrics](Transport::metrics) of all groups, with the additional label `cluster`.
@@ -86,12 +96,24 @@ impl Groups {
         )
     }
 
+    fn check_member(&self, caller: &blixard_rpc::Peer) -> Result<()> {
+        let groups = lock(&self.0);
+        if groups
+            .values()
+            .any(|group| group.transport.shared().knows(caller))
+        {
+            return Ok(());
+        }
+        let text = format!("{caller} is not a member of any cluster of this server");
+        Err(refuse(&groups, caller, Refused::Stranger, text))
+    }
+
     fn find(&self, cx: &Context, cluster: &str) -> Result<(Arc<dyn Service>, watch::Receiver<()>)> {
         let groups = lock(&self.0);
         let group = groups.get(cluster).ok_or_else(|| {
             refuse(
                 &groups,
-                cx,
+                cx.peer(),
                 Refused::Foreign,
                 format!("this server has no member of the cluster \"{cluster:.64}\""),
             )
@@ -117,16 +139,7 @@ impl Groups {
         + 'static,
     ) -> Result<Streaming<R>> {
         // A stranger must not keep a stream open by sending nothing.
-        let knows = |it: &Group| {
-            it.transport.config().insecure || it.transport.shared().identify(cx.peer()).is_some()
-        };
-        if !lock(&self.0).values().any(knows) {
-            let text = format!(
-                "{} is not a member of any cluster of this server",
-                cx.peer()
-            );
-            return Err(refuse(&lock(&self.0), cx, Refused::Stranger, text));
-        }
+        self.check_member(cx.peer())?;
         let (groups, cx) = (self.clone(), cx.clone());
         let opened = async move {
             let Some(first) = items.next().await.transpose()? else {
@@ -153,10 +166,15 @@ impl Groups {
 }
 
 /// Refuses a request that belongs to no group. The first group counts and logs it, so that the sum over all groups is right.
-fn refuse(groups: &BTreeMap<String, Group>, cx: &Context, reason: Refused, text: String) -> Status {
+fn refuse(
+    groups: &BTreeMap<String, Group>,
+    caller: &blixard_rpc::Peer,
+    reason: Refused,
+    text: String,
+) -> Status {
     let status = Status::permission_denied(text);
     match groups.values().next() {
-        Some(first) => first.transport.shared().refuse(reason, cx.peer(), status),
+        Some(first) => first.transport.shared().refuse(reason, caller, status),
         None => status,
     }
 }
@@ -180,6 +198,11 @@ impl Raft for Groups {
 
     async fn heartbeat(&self, cx: &Context, request: RaftRequest) -> Result<RaftMessage> {
         self.ask(cx, Ask::Heartbeat, request).await
+    }
+
+    async fn check(&self, cx: &Context, request: RaftRequest) -> Result<RaftMessage> {
+        let (service, _) = self.find(cx, &request.cluster)?;
+        service.answer(cx, request).await
     }
 
     async fn append(&self, cx: &Context, batches: Batches) -> Result<Receipts> {
@@ -228,6 +251,12 @@ trait Service: Send + Sync {
         request: RaftRequest,
     ) -> BoxFuture<'a, Result<RaftMessage>>;
 
+    fn answer<'a>(
+        &'a self,
+        cx: &'a Context,
+        request: RaftRequest,
+    ) -> BoxFuture<'a, Result<RaftMessage>>;
+
     /// Takes the one-way messages of a class, or append requests.
     fn batches<'a>(
         &'a self,
@@ -251,6 +280,14 @@ impl<E: Engine> Service for Inbound<E> {
         request: RaftRequest,
     ) -> BoxFuture<'a, Result<RaftMessage>> {
         Box::pin(self.ask(cx, ask, request))
+    }
+
+    fn answer<'a>(
+        &'a self,
+        cx: &'a Context,
+        request: RaftRequest,
+    ) -> BoxFuture<'a, Result<RaftMessage>> {
+        Box::pin(Raft::check(self, cx, request))
     }
 
     fn batches<'a>(

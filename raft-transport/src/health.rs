@@ -41,7 +41,7 @@ impl Standing {
 
 /// Kind of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// No connection exists, and none could be opened.
     Dial,
     /// A stream or call was interrupted.
@@ -52,7 +52,7 @@ pub enum Failure {
 
 /// Health of a peer in one class, derived from its acknowledgements. [`Standing`] describes the rules.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub(crate) struct Health {
     suspect_after: Duration,
     standing: Standing,
     /// Number of messages that await an acknowledgement.
@@ -71,7 +71,7 @@ pub struct Health {
 impl Health {
     /// Creates the health of a peer without any failure.
     #[must_use]
-    pub const fn new(suspect_after: Duration) -> Self {
+    pub(crate) const fn new(suspect_after: Duration) -> Self {
         Self {
             suspect_after,
             standing: Standing::Up,
@@ -87,24 +87,24 @@ impl Health {
 
     /// Returns the standing as of the last [`check`](Self::check).
     #[must_use]
-    pub const fn standing(&self) -> Standing {
+    pub(crate) const fn standing(&self) -> Standing {
         self.standing
     }
 
     /// Returns the smoothed round-trip time of acknowledgements.
     #[must_use]
-    pub const fn round_trip(&self) -> Option<Duration> {
+    pub(crate) const fn round_trip(&self) -> Option<Duration> {
         self.round_trip
     }
 
     /// Returns the time of the last acknowledgement.
     #[must_use]
-    pub const fn acked_at(&self) -> Option<Instant> {
+    pub(crate) const fn acked_at(&self) -> Option<Instant> {
         self.acked_at
     }
 
     /// Records `count` sent messages with `bytes` in total. Each message must be acknowledged.
-    pub fn sent(&mut self, now: Instant, count: usize, bytes: usize) {
+    pub(crate) fn sent(&mut self, now: Instant, count: usize, bytes: usize) {
         self.unacked += count;
         self.unacked_bytes += bytes;
         if count > 0 {
@@ -113,7 +113,7 @@ impl Health {
     }
 
     /// Records `count` acknowledged messages. `took` is the round-trip time of the last one.
-    pub fn acked(&mut self, now: Instant, took: Duration, count: usize, bytes: usize) {
+    pub(crate) fn acked(&mut self, now: Instant, took: Duration, count: usize, bytes: usize) {
         self.unacked = self.unacked.saturating_sub(count);
         self.unacked_bytes = self.unacked_bytes.saturating_sub(bytes);
         self.silent_since = (self.unacked > 0).then_some(now);
@@ -127,7 +127,7 @@ impl Health {
     }
 
     /// Stops awaiting acknowledgements for `count` messages, without an effect on the standing.
-    pub fn forgotten(&mut self, count: usize, bytes: usize) {
+    pub(crate) fn forgotten(&mut self, count: usize, bytes: usize) {
         self.unacked = self.unacked.saturating_sub(count);
         self.unacked_bytes = self.unacked_bytes.saturating_sub(bytes);
         if self.unacked == 0 {
@@ -136,14 +136,14 @@ impl Health {
     }
 
     /// Stops awaiting all acknowledgements, because the stream that carried the messages has ended.
-    pub const fn forget_all(&mut self) {
+    pub(crate) const fn forget_all(&mut self) {
         self.unacked = 0;
         self.unacked_bytes = 0;
         self.silent_since = None;
     }
 
     /// Records a failure.
-    pub const fn failed(&mut self, now: Instant, failure: Failure) {
+    pub(crate) const fn failed(&mut self, now: Instant, failure: Failure) {
         self.last_failure_at = Some(now);
         self.failures = self.failures.saturating_add(1);
         self.standing = match failure {
@@ -158,7 +158,7 @@ impl Health {
     }
 
     /// Updates the standing and returns it.
-    pub fn check(&mut self, now: Instant) -> Standing {
+    pub(crate) fn check(&mut self, now: Instant) -> Standing {
         if let Some(since) = self.silent_since {
             let standing = if self.is_silent(now) {
                 Standing::Down
@@ -185,7 +185,7 @@ impl Health {
     /// Returns whether acknowledgements are so long overdue that none is expected any more. A peer can be down for another reason and still
     /// answer.
     #[must_use]
-    pub fn is_silent(&self, now: Instant) -> bool {
+    pub(crate) fn is_silent(&self, now: Instant) -> bool {
         self.silent_since
             .is_some_and(|since| now >= since + self.permitted_silence(2))
     }
@@ -197,7 +197,7 @@ impl Health {
 
     /// Returns the next time at which [`check`](Self::check) can change the standing without any other event.
     #[must_use]
-    pub fn next_check(&self) -> Option<Instant> {
+    pub(crate) fn next_check(&self) -> Option<Instant> {
         let since = self.silent_since?;
         match self.standing {
             Standing::Up => Some(since + self.permitted_silence(1)),

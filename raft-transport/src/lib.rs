@@ -18,7 +18,6 @@
 //! | `iroh` (default) | connections to members over iroh |
 //! | `grpc` | connections to members over gRPC with mutual TLS |
 //! | `openraft-0-10` | the network of openraft 0.10.2, and its storage on redb |
-//! | `openraft` | the same for openraft 0.10.0-alpha.37; takes precedence |
 //! | `testing` | members that run inside of `blixard_rpc::testing::simulate` |
 //! | `tikv` | an adapter for TiKV's `raft`, whose build runs `protoc` |
 
@@ -29,8 +28,7 @@ mod config;
 mod engine;
 mod error;
 mod groups;
-#[doc(hidden)]
-pub mod health;
+mod health;
 mod inbound;
 mod member;
 mod metrics;
@@ -50,8 +48,7 @@ mod transport;
 
 pub use class::{Class, MAX_PAYLOAD_BYTES, Purpose};
 pub use config::{
-    MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, MAX_WINDOW, QueueLimits, SNAPSHOT_CHUNK_BYTES,
-    SnapshotConfig, TransportConfig,
+    MAX_BATCH_BYTES, QueueLimits, SNAPSHOT_CHUNK_BYTES, SnapshotConfig, TransportConfig,
 };
 pub use engine::{Ask, Dropped, Engine, Event};
 pub use error::SendError;
@@ -63,9 +60,7 @@ pub use metrics::{ClassStatus, PeerStatus};
 pub use network::Network;
 pub use outbound::Appends;
 pub use peer::Peer;
-#[doc(hidden)]
-pub use schedule::{lane, queue, rate};
-pub use snapshot::{MAX_ID_BYTES, OutgoingSnapshot, ReceivedSnapshot};
+pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot};
 pub use transport::Transport;
 
 pub use blixard_services::raft::RaftMessage;

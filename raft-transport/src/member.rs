@@ -4,7 +4,10 @@
 use blixard_rpc::transport::grpc::GrpcPeer;
 #[cfg(feature = "iroh")]
 use blixard_rpc::transport::iroh::IrohPeer;
-use blixard_rpc::{Peer as Caller, call::KeyId};
+use blixard_rpc::{
+    Peer as Caller,
+    call::{Certificate, KeyId},
+};
 
 /// Id of a member, as the engine uses it.
 pub type MemberId = u64;
@@ -112,6 +115,19 @@ impl Member {
                 let mut names = certificate.names().iter();
                 names.any(|name| self.names.contains(name))
             })
+    }
+
+    /// Returns the caller that the other members see in this member's calls, or `None` if the member has no identity.
+    pub(crate) fn caller(&self) -> Option<Caller> {
+        let key = self.keys.ed25519.first().copied();
+        if self.names.is_empty() && self.keys.others.is_empty() {
+            return key.map(Caller::Key);
+        }
+        let certificate = Certificate::new("", self.names.clone(), key);
+        Some(Caller::Certificate(match self.keys.others.first() {
+            Some(KeyId::Sha256(hash)) => certificate.with_public_key_sha256(*hash),
+            _ => certificate,
+        }))
     }
 
     /// Returns the gRPC address, with the keys of which the server must prove one.
@@ -237,8 +253,6 @@ impl Keys {
 
 #[cfg(test)]
 mod tests {
-    use blixard_rpc::call::Certificate;
-
     use super::*;
 
     #[test]
@@ -254,6 +268,7 @@ mod tests {
             (Member::new(1), false, false),
         ] {
             assert_eq!((member.is(&iroh), member.is(&grpc)), (by_iroh, by_grpc));
+            assert!(member.caller().is_none_or(|caller| member.is(&caller)));
         }
         let hashed = Member::new(1).key_id(hash);
         assert!(hashed.shares_identity(&Member::new(2).key([2; 32]).key_id(hash)));

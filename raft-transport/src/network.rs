@@ -15,8 +15,7 @@ use blixard_rpc::transport::grpc::{GrpcConnector, GrpcPeer};
 #[cfg(feature = "iroh")]
 use blixard_rpc::transport::iroh::{IrohConnector, IrohPeer};
 use blixard_rpc::{
-    Channel, Result, Status,
-    backoff::Backoff,
+    Backoff, Channel, Result, Status,
     runner::{Mode, Transport},
 };
 #[cfg(any(feature = "iroh", feature = "grpc"))]

@@ -177,14 +177,31 @@ impl Peer {
         result.map_err(SendError::from)
     }
 
-    async fn call(&self, ask: Ask, request: RaftMessage, within: Duration) -> Result<RaftMessage> {
-        let client = client(&self.shared, &self.state, ask.class())?;
-        let request = RaftRequest {
+    /// Passes a question to [`Engine::check`](crate::Engine::check) of the member, and returns the answer.
+    #[cfg(feature = "openraft-0-10")]
+    pub(crate) async fn check(
+        &self,
+        question: bytes::Bytes,
+        within: Duration,
+    ) -> Result<bytes::Bytes, SendError> {
+        let client = client(&self.shared, &self.state, Class::LogAppend)?;
+        let request = self.addressed(RaftMessage::new(0, question));
+        let cx = Context::with_deadline(within);
+        Ok(client.check(&cx, request).await?.payload)
+    }
+
+    fn addressed(&self, message: RaftMessage) -> RaftRequest {
+        RaftRequest {
             cluster: self.shared.config.cluster.clone(),
             target: self.id(),
-            term: request.term,
-            payload: request.payload,
-        };
+            term: message.term,
+            payload: message.payload,
+        }
+    }
+
+    async fn call(&self, ask: Ask, request: RaftMessage, within: Duration) -> Result<RaftMessage> {
+        let client = client(&self.shared, &self.state, ask.class())?;
+        let request = self.addressed(request);
         let cx = Context::with_deadline(within);
         match ask {
             Ask::Vote => client.vote(&cx, request).await,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 /// Snapshot to be uploaded.
 #[derive(Debug)]
 pub struct OutgoingSnapshot<R> {
-    /// Identifies the snapshot and its exact bytes, 1 to [`MAX_ID_BYTES`] bytes long. An upload with the same id resumes an interrupted
+    /// Identifies the snapshot and its exact bytes, 1 to 256 bytes long. An upload with the same id resumes an interrupted
     /// one.
     pub id: String,
     /// Term of the sender.
@@ -26,7 +26,7 @@ pub struct OutgoingSnapshot<R> {
 }
 
 /// Maximum length of a snapshot id, in bytes.
-pub const MAX_ID_BYTES: usize = 256;
+pub(crate) const MAX_ID_BYTES: usize = 256;
 
 /// Complete snapshot whose hashes were verified.
 ///

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use blixard_rpc::{Result, Status, runner::Mode};
+use blixard_rpc::{Result, Status, middleware::Caller, runner::Mode};
 use blixard_services::{node::Condition, raft::RaftServer};
 
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     metrics::{self, PeerStatus},
     network::Network,
     peer::Peer,
-    state::{self, Common, EventSink, Handle, TransportState},
+    state::{Common, EventSink, Handle, TransportState, lock},
 };
 
 /// Members of a cluster and the connections to them. An engine sends and receives through this type.
@@ -52,17 +52,33 @@ impl Transport {
 
     fn with(config: TransportConfig, common: &Arc<Common>) -> Result<Self> {
         common.pools.network().check(config.mode)?;
-        state::clean(&config);
         Ok(Self(Arc::new(Handle(TransportState::new(config, common)))))
     }
 
     /// Creates the service that receives requests for `engine`. Add the service to the router. A router takes one such service; for
     /// several groups, use [`Groups`](crate::Groups).
     ///
+    /// Members call this service without a ticket. To let them call other services too, give the router a rule such as
+    /// [`members_only`](Self::members_only).
+    ///
     /// [Events](Engine::event) are reported to the first engine that is served, as long as that engine exists.
     #[must_use]
     pub fn server<E: Engine>(&self, engine: Arc<E>) -> RaftServer<Inbound<E>> {
-        RaftServer::new(self.inbound(engine))
+        RaftServer::new(self.inbound(engine)).for_known_peers(Inbound::knows)
+    }
+
+    /// Returns the rule that admits the current members, including this one, to all services of a router:
+    /// `router.layer(Authorize::new(transport.members_only()))`.
+    ///
+    /// The rule is a function, so a rule that also admits clients can call it.
+    pub fn members_only(&self) -> impl Fn(&Caller<'_>) -> Result<()> + Clone + Send + Sync + use<> {
+        let shared = Arc::clone(self.shared());
+        move |caller| {
+            if shared.knows(caller.peer()) {
+                return Ok(());
+            }
+            Err(shared.refuse_stranger(caller.peer()))
+        }
     }
 
     pub(crate) fn inbound<E: Engine>(&self, engine: Arc<E>) -> Inbound<E> {
@@ -99,7 +115,7 @@ impl Transport {
     }
 
     /// Adds a member, or updates its addresses and its identity. An update reopens the streams to the member. A member with the id of this
-    /// transport is ignored.
+    /// transport only sets the identity with which it calls its own services.
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if:
@@ -107,6 +123,9 @@ impl Transport {
     /// - the member has no identity, or a gRPC address without TLS, which cannot authenticate callers. Both are allowed with `insecure`.
     pub fn set_member(&self, member: Member) -> Result<()> {
         if member.id == self.id() {
+            if let Some(caller) = member.caller() {
+                *lock(&self.shared().own) = caller;
+            }
             return Ok(());
         }
         #[cfg(feature = "grpc")]
@@ -193,7 +212,14 @@ impl Transport {
     /// Returns the condition of the transport for the health of the node: degraded while at least one member is unreachable.
     #[must_use]
     pub fn condition(&self) -> Condition {
-        let peers = self.status();
+        self.condition_among(|_| true)
+    }
+
+    /// Returns the [condition](Self::condition) for those members that count, for example without the former ones.
+    #[must_use]
+    pub fn condition_among(&self, counts: impl Fn(u64) -> bool) -> Condition {
+        let mut peers = self.status();
+        peers.retain(|it| counts(it.id));
         let down = peers.iter().filter(|peer| {
             let mut classes = peer.classes.iter();
             classes.any(|it| it.standing == Standing::Down)

@@ -1,16 +1,16 @@
 //! Converts the bytes of a `.proto` file to text.
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// Reads UTF-8, Latin-1, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<String, String> {
-    // Invalid sequences become NUL, which also marks a binary file.
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit))
-            .map(|it| it.unwrap_or('\0'))
-            .collect()
-    };
-    let mut text: String = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+    let mut text = match Encoding::for_bom(bytes) {
+        Some((encoding, mark_bytes)) if encoding != UTF_8 => {
+            let text = encoding.decode_without_bom_handling(&bytes[mark_bytes..]).0;
+            // Invalid sequences become NUL, which also marks a binary file.
+            text.replace(char::REPLACEMENT_CHARACTER, "\0")
+        }
+        // As in protoc, the literals and comments of such a file may have any bytes.
         _ => utf8_or_latin1(&escape_literals(bytes)),
     };
     // With the line ends of classic Mac OS, the first comment would hide the rest of the file.

@@ -53,8 +53,7 @@ pub(crate) struct AttributesOneTaggedRequest {
     #[deprecated(note = "too much")] AttributesClient, #[doc =
     "Server of [`Attributes`]. Add it to a router to serve an implementation of the trait."]
     #[deprecated(note = "too much")] AttributesServer, #[doc =
-    "Represents the service `demo.v1.Everything`, which `Attributes` declares."]
-    __of_Attributes::AttributesService
+    "Represents the service `demo.v1.Everything`."] __of_Attributes::AttributesService
 }
 use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated)]
@@ -71,7 +70,7 @@ const _: () = {
         [
             __rpc::of!([()] [()] in Result < (), Failure >)
                 .method("/demo.v1.Everything/Renamed", __rpc::Shape::Unary)
-                .with_error(__rpc::Pick::<Result<(), Failure>>::ERROR)
+                .with_error(__rpc::TraitProbe::<Result<(), Failure>>::ERROR)
                 .with_idempotent()
                 .with_deadline(::core::time::Duration::from_micros(250000))
                 .with_priority(__rpc::Priority::High)
@@ -80,7 +79,7 @@ const _: () = {
                 [AttributesTaggedRequest] [Vec < u8 >] in Result < Vec < u8 >, Failure >
             )
                 .method("/demo.v1.Everything/Tagged", __rpc::Shape::Unary)
-                .with_error(__rpc::Pick::<Result<Vec<u8>, Failure>>::ERROR)
+                .with_error(__rpc::TraitProbe::<Result<Vec<u8>, Failure>>::ERROR)
                 .with_deprecated(),
             __rpc::of!([AttributesOneTaggedRequest] [()] in blixard_rpc::Result < () >)
                 .method("/demo.v1.Everything/OneTagged", __rpc::Shape::Unary),
@@ -93,7 +92,7 @@ const _: () = {
         }
     }
     impl<__T: Attributes> __rpc::Service<__T> for __of_Attributes::AttributesService {
-        const NAME: &'static __rpc::str = "demo.v1.Everything";
+        const NAME: &'static ::core::primitive::str = "demo.v1.Everything";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 2];
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
@@ -125,7 +124,8 @@ const _: () = {
         }
     }
     ::blixard_rpc::__client!(pub (crate) AttributesClient, connect);
-    impl<__C: __rpc::Dispatch + __rpc::Clone> Attributes for AttributesClient<__C> {
+    impl<__C: __rpc::Dispatch + ::core::clone::Clone> Attributes
+    for AttributesClient<__C> {
         fn settings(
             &self,
         ) -> impl __rpc::Future<Output = Result<(), Failure>> + __rpc::Send {

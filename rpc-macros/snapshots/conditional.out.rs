@@ -28,8 +28,7 @@ struct ConditionalExtraRequest {
     "Client of [`Conditional`]. Implements the trait: each method sends one call through the channel."]
     ConditionalClient, #[doc =
     "Server of [`Conditional`]. Add it to a router to serve an implementation of the trait."]
-    ConditionalServer, #[doc =
-    "Represents the service `Conditional`, which `Conditional` declares."]
+    ConditionalServer, #[doc = "Represents the service `Conditional`."]
     __of_Conditional::ConditionalService
 }
 use ::blixard_rpc::ConnectClient as _;
@@ -60,13 +59,13 @@ const _: () = {
         }
     }
     impl<__T: Conditional> __rpc::Service<__T> for __of_Conditional::ConditionalService {
-        const NAME: &'static __rpc::str = "Conditional";
+        const NAME: &'static ::core::primitive::str = "Conditional";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[
             0,
             #[cfg(feature = "extra")]
             #[cfg(unix)]
             { 1 },
-            1 + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize,
+            1 + ::core::cfg!(all(feature = "extra", unix)) as ::core::primitive::usize,
         ];
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
@@ -84,7 +83,9 @@ const _: () = {
                         .await
                 }
                 index if index
-                    == 1 + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize => {
+                    == 1
+                        + ::core::cfg!(all(feature = "extra", unix))
+                            as ::core::primitive::usize => {
                     call.unary(|()| target.last()).await
                 }
                 _ => call.unimplemented(),
@@ -92,7 +93,8 @@ const _: () = {
         }
     }
     ::blixard_rpc::__client!(ConditionalClient, connect);
-    impl<__C: __rpc::Dispatch + __rpc::Clone> Conditional for ConditionalClient<__C> {
+    impl<__C: __rpc::Dispatch + ::core::clone::Clone> Conditional
+    for ConditionalClient<__C> {
         fn first(&self) -> impl __rpc::Future<Output = Result<()>> + __rpc::Send {
             self.0.unary(&__METHODS[0], ())
         }
@@ -110,7 +112,8 @@ const _: () = {
             self.0
                 .unary(
                     &__METHODS[1
-                        + ::core::cfg!(all(feature = "extra", unix)) as __rpc::usize],
+                        + ::core::cfg!(all(feature = "extra", unix))
+                            as ::core::primitive::usize],
                     (),
                 )
         }

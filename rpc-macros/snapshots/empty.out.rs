@@ -4,8 +4,7 @@ pub trait Empty: ::core::marker::Send + ::core::marker::Sync + 'static {}
     "Client of [`Empty`]. Implements the trait: each method sends one call through the channel."]
     EmptyClient, #[doc =
     "Server of [`Empty`]. Add it to a router to serve an implementation of the trait."]
-    EmptyServer, #[doc = "Represents the service `Empty`, which `Empty` declares."]
-    __of_Empty::EmptyService
+    EmptyServer, #[doc = "Represents the service `Empty`."] __of_Empty::EmptyService
 }
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
@@ -22,7 +21,7 @@ const _: () = {
         }
     }
     impl<__T: Empty> __rpc::Service<__T> for __of_Empty::EmptyService {
-        const NAME: &'static __rpc::str = "Empty";
+        const NAME: &'static ::core::primitive::str = "Empty";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[];
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
@@ -34,6 +33,6 @@ const _: () = {
         }
     }
     ::blixard_rpc::__client!(pub EmptyClient, connect);
-    impl<__C: __rpc::Dispatch + __rpc::Clone> Empty for EmptyClient<__C> {}
+    impl<__C: __rpc::Dispatch + ::core::clone::Clone> Empty for EmptyClient<__C> {}
     ::blixard_rpc::__shared!(Empty {});
 };

@@ -14,8 +14,10 @@ const _: () = {
         Closed {},
     }
     impl __rpc::ErrorMessage for __BankErrorDetail {
-        const TYPE_URL: &'static __rpc::str = "type.googleapis.com/bank.v1.BankErrorDetail";
-        fn variant(&self) -> (&'static __rpc::str, &'static __rpc::str) {
+        const TYPE_URL: &'static ::core::primitive::str = "type.googleapis.com/bank.v1.BankErrorDetail";
+        fn variant(
+            &self,
+        ) -> (&'static ::core::primitive::str, &'static ::core::primitive::str) {
             match self {
                 Self::NoAccount { .. } => ("NoAccount", "no account {id}"),
                 Self::Broke { .. } => ("Broke", "{0} is missing"),
@@ -35,17 +37,17 @@ const _: () = {
             ) {
                 (
                     __rpc::Code::NotFound,
-                    __rpc::Option::Some(__BankErrorDetail::NoAccount { id }),
+                    ::core::option::Option::Some(__BankErrorDetail::NoAccount { id }),
                 ) => Self::NoAccount { id },
                 (
                     __rpc::Code::FailedPrecondition,
-                    __rpc::Option::Some(__BankErrorDetail::Broke(value)),
+                    ::core::option::Option::Some(__BankErrorDetail::Broke(value)),
                 ) => Self::Broke(value),
                 (
                     __rpc::Code::Unknown,
-                    __rpc::Option::Some(__BankErrorDetail::Closed {}),
+                    ::core::option::Option::Some(__BankErrorDetail::Closed {}),
                 ) => Self::Closed {},
-                _ => Self::Other(__rpc::Into::into(status)),
+                _ => Self::Other(::core::convert::Into::into(status)),
             }
         }
     }
@@ -53,23 +55,35 @@ const _: () = {
         fn from(error: BankError) -> Self {
             use __rpc::Otherwise as _;
             let text = ::std::format!("{}", error);
-            let (code, detail) = match error {
+            let (code, printed, detail) = match error {
                 BankError::NoAccount { id } => {
-                    (__rpc::Code::NotFound, __BankErrorDetail::NoAccount { id })
+                    (
+                        __rpc::Code::NotFound,
+                        __rpc::Printed::Nothing,
+                        __BankErrorDetail::NoAccount { id },
+                    )
                 }
                 BankError::Broke(value) => {
-                    (__rpc::Code::FailedPrecondition, __BankErrorDetail::Broke(value))
+                    (
+                        __rpc::Code::FailedPrecondition,
+                        __rpc::Printed::Nothing,
+                        __BankErrorDetail::Broke(value),
+                    )
                 }
                 BankError::Closed {} => {
-                    (__rpc::Code::Unknown, __BankErrorDetail::Closed {})
+                    (
+                        __rpc::Code::Unknown,
+                        __rpc::Printed::Nothing,
+                        __BankErrorDetail::Closed {},
+                    )
                 }
                 BankError::Other(status) => {
                     return __rpc::other_status::<
                         __BankErrorDetail,
-                    >(__rpc::Into::into(status));
+                    >(::core::convert::Into::into(status));
                 }
             };
-            __rpc::with_variant(Self::new(code, text), &detail)
+            __rpc::with_variant(printed.status(code, text), &detail)
         }
     }
     impl ::core::convert::From<__rpc::Status> for BankError {
@@ -94,13 +108,15 @@ const _: () = {
         }
     }
     impl ::core::error::Error for BankError {
-        fn source(&self) -> __rpc::Option<&(dyn ::core::error::Error + 'static)> {
+        fn source(
+            &self,
+        ) -> ::core::option::Option<&(dyn ::core::error::Error + 'static)> {
             match self {
                 Self::Other(status) => {
                     use ::core::error::Error as _;
                     status.source()
                 }
-                _ => __rpc::Option::None,
+                _ => ::core::option::Option::None,
             }
         }
     }
@@ -110,12 +126,12 @@ const _: () = {
     impl ::core::convert::From<Plain> for __rpc::Status {
         fn from(error: Plain) -> Self {
             let Plain::Other(status) = error;
-            __rpc::Into::into(status)
+            ::core::convert::Into::into(status)
         }
     }
     impl ::core::convert::From<__rpc::Status> for Plain {
         fn from(status: __rpc::Status) -> Self {
-            Self::Other(__rpc::Into::into(status))
+            Self::Other(::core::convert::Into::into(status))
         }
     }
 };

@@ -11,13 +11,13 @@ const _: () = {
                             "id",
                             "",
                             1,
-                            <String as __rpc::Field>::field_type,
+                            <String as __rpc::Sendable>::field_type,
                         ),
                         __rpc::FieldInfo::new(
                                 "price",
                                 "",
                                 3,
-                                <u32 as __rpc::Field>::field_type,
+                                <u32 as __rpc::Sendable>::field_type,
                             )
                             .deprecated(),
                     ],
@@ -31,33 +31,43 @@ const _: () = {
             name: "OrderV1",
             fields: &["id", "price"],
             tags: &[1, 3],
+            may_be_missing: &[],
+            former_names: &[],
         };
         fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
-            <String as __rpc::Field>::emit_field(&self.id, 1, __sink);
-            <u32 as __rpc::Field>::emit_field(&self.price, 3, __sink);
+            <String as __rpc::Sendable>::emit_field(&self.id, 1, __sink);
+            <u32 as __rpc::Sendable>::emit_field(&self.price, 3, __sink);
         }
         #[inline]
         fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = (__rpc::None, __rpc::None);
+            let mut __slots = (
+                ::core::option::Option::None,
+                ::core::option::Option::None,
+            );
             if __S::HAS_KEYS {
-                while let __rpc::Some(__tag) = __S::key(__source) {
+                while let ::core::option::Option::Some(__tag) = __S::key(__source) {
                     match __tag {
                         1 => {
-                            <String as __rpc::Field>::read_field(
+                            <String as __rpc::Sendable>::read_field(
                                 &mut __slots.0,
                                 __source,
                             )
                         }
-                        3 => <u32 as __rpc::Field>::read_field(&mut __slots.1, __source),
+                        3 => {
+                            <u32 as __rpc::Sendable>::read_field(
+                                &mut __slots.1,
+                                __source,
+                            )
+                        }
                         _ => __S::skip(__source),
                     }
                 }
             }
-            <String as __rpc::Field>::complete_field(&mut __slots.0, __source);
-            <u32 as __rpc::Field>::complete_field(&mut __slots.1, __source);
-            if let __rpc::Some(__error) = __S::error(__source) {
+            <String as __rpc::Sendable>::complete_field(&mut __slots.0, __source);
+            <u32 as __rpc::Sendable>::complete_field(&mut __slots.1, __source);
+            if let ::core::option::Option::Some(__error) = __S::error(__source) {
                 return __rpc::Result::Err(__error);
             }
             __rpc::Result::Ok(Self {
@@ -68,20 +78,20 @@ const _: () = {
         #[inline]
         fn merge(
             &mut self,
-            __tag: __rpc::u32,
+            __tag: ::core::primitive::u32,
             __wire: __rpc::WireType,
             __input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
             match __tag {
                 1 => {
-                    return <String as __rpc::Field>::merge_field(
+                    return <String as __rpc::Sendable>::merge_field(
                         &mut self.id,
                         __wire,
                         __input,
                     );
                 }
                 3 => {
-                    return <u32 as __rpc::Field>::merge_field(
+                    return <u32 as __rpc::Sendable>::merge_field(
                         &mut self.price,
                         __wire,
                         __input,
@@ -136,11 +146,11 @@ const _: () = {
                 Self::Other(number) => *number,
             }
         }
-        fn from_number(number: i32) -> __rpc::Option<Self> {
+        fn from_number(number: i32) -> ::core::option::Option<Self> {
             match number {
-                0 => __rpc::Some(Self::Open),
-                2 => __rpc::Some(Self::Sent),
-                _ => __rpc::Some(Self::Other(number)),
+                0 => ::core::option::Option::Some(Self::Open),
+                2 => ::core::option::Option::Some(Self::Sent),
+                _ => ::core::option::Option::Some(Self::Other(number)),
             }
         }
     }
@@ -154,7 +164,7 @@ const _: () = {
                 Self::Sent => __out.serialize_unit_variant("State", 1, "Sent"),
                 Self::Other(__value) => {
                     <i32 as __rpc::Sendable<
-                        { __rpc::PRESENT },
+                        __rpc::Way<{ __rpc::PRESENT }>,
                     >>::write_variant(__value, ("State", 2, "Other"), __out)
                 }
             }
@@ -166,17 +176,26 @@ const _: () = {
         }
     }
     impl __rpc::serial::Variants for State {
-        const VARIANTS: &'static [&'static __rpc::str] = &["Open", "Sent", "Other"];
+        const VARIANTS: &'static [&'static ::core::primitive::str] = &[
+            "Open",
+            "Sent",
+            "Other",
+        ];
+        fn unknown() -> ::core::option::Option<Self> {
+            ::core::option::Option::Some(Self::Other(-2_147_483_648))
+        }
         #[inline]
         fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
-            __position: __rpc::usize,
+            __position: ::core::primitive::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Open),
                 1 => __input.unit_variant().map(|()| Self::Sent),
                 2 => {
-                    <i32 as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
+                    <i32 as __rpc::Sendable<
+                        __rpc::Way<{ __rpc::PRESENT }>,
+                    >>::read_variant(__input)
                         .map(Self::Other)
                 }
                 _ => __rpc::serial::unknown_variant("State"),
@@ -223,7 +242,7 @@ const _: () = {
                                         "to",
                                         "",
                                         2,
-                                        <u32 as __rpc::Field>::field_type,
+                                        <u32 as __rpc::Sendable>::field_type,
                                     ),
                                 ],
                             ),
@@ -240,11 +259,11 @@ const _: () = {
                         )
                         .deprecated(),
                 ],
-                unknown: __rpc::Option::None,
+                unknown: ::core::option::Option::None,
             },
         );
         const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(1, 2)];
-        fn put_fields(&self, out: &mut __rpc::BytesMut) {
+        fn put_fields(&self, out: &mut __rpc::Output<'_>) {
             match self {
                 Self::Moved { .. } => {
                     __rpc::put_nested(
@@ -259,9 +278,11 @@ const _: () = {
         fn take_fields(
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            match __rpc::proto::take_choice(input)? {
-                __rpc::Some(value) => __rpc::Result::Ok(value),
-                __rpc::None => __rpc::Result::Err(__rpc::DecodeError::unset("Event")),
+            match __rpc::take_choice(input)? {
+                ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
+                ::core::option::Option::None => {
+                    __rpc::Result::Err(__rpc::DecodeError::unset("Event"))
+                }
             }
         }
         #[inline]
@@ -269,16 +290,16 @@ const _: () = {
             &mut self,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            __rpc::proto::merge_choice(self, input)
+            __rpc::merge_choice(self, input)
         }
     }
     impl __rpc::Choice for Event {
         fn take_variant(
-            old: __rpc::Option<&mut Self>,
-            tag: __rpc::u32,
+            old: ::core::option::Option<&mut Self>,
+            tag: ::core::primitive::u32,
             wire: __rpc::WireType,
             input: &mut __rpc::Input<'_>,
-        ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+        ) -> __rpc::Result<::core::option::Option<Self>, __rpc::DecodeError> {
             let field;
             let taken = match tag {
                 1 => {
@@ -288,8 +309,8 @@ const _: () = {
                         _,
                     >(
                         match old {
-                            __rpc::Some(Self::Moved { .. }) => old,
-                            _ => __rpc::None,
+                            ::core::option::Option::Some(Self::Moved { .. }) => old,
+                            _ => ::core::option::Option::None,
                         },
                         wire,
                         input,
@@ -298,9 +319,9 @@ const _: () = {
                 2 => {
                     field = "lost";
                     <() as __rpc::Value>::take_as_field(wire, input)
-                        .map(|()| __rpc::Some(Self::Lost))
+                        .map(|()| ::core::option::Option::Some(Self::Lost))
                 }
-                _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+                _ => return __rpc::unchanged(input.skip(tag, wire)),
             };
             taken.map_err(|error| error.within("Event", field))
         }
@@ -310,27 +331,36 @@ const _: () = {
             name: "Event",
             fields: &["to"],
             tags: &[2],
+            may_be_missing: &[],
+            former_names: &[],
         };
         fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
-            if let __rpc::Some(Self::Moved { to: f0 }) = __rpc::Some(self) {
-                <u32 as __rpc::Field>::emit_field(f0, 2, __sink);
+            if let ::core::option::Option::Some(Self::Moved { to: f0 }) = ::core::option::Option::Some(
+                self,
+            ) {
+                <u32 as __rpc::Sendable>::emit_field(f0, 2, __sink);
             }
         }
         #[inline]
         fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = (__rpc::None,);
+            let mut __slots = (::core::option::Option::None,);
             if __S::HAS_KEYS {
-                while let __rpc::Some(__tag) = __S::key(__source) {
+                while let ::core::option::Option::Some(__tag) = __S::key(__source) {
                     match __tag {
-                        2 => <u32 as __rpc::Field>::read_field(&mut __slots.0, __source),
+                        2 => {
+                            <u32 as __rpc::Sendable>::read_field(
+                                &mut __slots.0,
+                                __source,
+                            )
+                        }
                         _ => __S::skip(__source),
                     }
                 }
             }
-            <u32 as __rpc::Field>::complete_field(&mut __slots.0, __source);
-            if let __rpc::Some(__error) = __S::error(__source) {
+            <u32 as __rpc::Sendable>::complete_field(&mut __slots.0, __source);
+            if let ::core::option::Option::Some(__error) = __S::error(__source) {
                 return __rpc::Result::Err(__error);
             }
             __rpc::Result::Ok(Self::Moved {
@@ -340,13 +370,17 @@ const _: () = {
         #[inline]
         fn merge(
             &mut self,
-            __tag: __rpc::u32,
+            __tag: ::core::primitive::u32,
             __wire: __rpc::WireType,
             __input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            if let __rpc::Some(Self::Moved { to: f0 }) = __rpc::Some(self) {
+            if let ::core::option::Option::Some(Self::Moved { to: f0 }) = ::core::option::Option::Some(
+                self,
+            ) {
                 match __tag {
-                    2 => return <u32 as __rpc::Field>::merge_field(f0, __wire, __input),
+                    2 => {
+                        return <u32 as __rpc::Sendable>::merge_field(f0, __wire, __input);
+                    }
                     _ => {}
                 }
             }
@@ -372,10 +406,10 @@ const _: () = {
         }
     }
     impl __rpc::serial::Variants for Event {
-        const VARIANTS: &'static [&'static __rpc::str] = &["Moved", "Lost"];
+        const VARIANTS: &'static [&'static ::core::primitive::str] = &["Moved", "Lost"];
         #[inline]
         fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
-            __position: __rpc::usize,
+            __position: ::core::primitive::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {

@@ -45,8 +45,7 @@ pub struct GreeterGreetRequest {
     "Client of [`Greeter`]. Implements the trait: each method sends one call through the channel."]
     GreeterClient, #[doc =
     "Server of [`Greeter`]. Add it to a router to serve an implementation of the trait."]
-    GreeterServer, #[doc =
-    "Represents the service `demo.v1.Greeter`, which `Greeter` declares."]
+    GreeterServer, #[doc = "Represents the service `demo.v1.Greeter`."]
     __of_Greeter::GreeterService
 }
 use ::blixard_rpc::ConnectClient as _;
@@ -85,7 +84,7 @@ const _: () = {
         }
     }
     impl<__T: Greeter> __rpc::Service<__T> for __of_Greeter::GreeterService {
-        const NAME: &'static __rpc::str = "demo.v1.Greeter";
+        const NAME: &'static ::core::primitive::str = "demo.v1.Greeter";
         const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[0, 1, 2, 4];
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE
@@ -111,7 +110,7 @@ const _: () = {
         }
     }
     ::blixard_rpc::__client!(pub GreeterClient, connect);
-    impl<__C: __rpc::Dispatch + __rpc::Clone> Greeter for GreeterClient<__C> {
+    impl<__C: __rpc::Dispatch + ::core::clone::Clone> Greeter for GreeterClient<__C> {
         fn greet(
             &self,
             name: String,
@@ -153,4 +152,5 @@ const _: () = {
         cx : & Context, lines : Streaming < Line >) -> Result < Streaming < Line > >; fn
         note(& self, event : Event); }
     );
+    const _: () = __rpc::TraitProbe::<Result<Streaming<Line>>>::BARE_STREAM;
 };

@@ -10,13 +10,13 @@ const _: () = {
                         "text",
                         "Text of the greeting.",
                         1,
-                        <String as __rpc::Field>::field_type,
+                        <String as __rpc::Sendable>::field_type,
                     ),
                     __rpc::FieldInfo::new(
                         "at",
                         "",
                         4,
-                        <u64 as __rpc::Field>::field_type,
+                        <u64 as __rpc::Sendable>::field_type,
                     ),
                     __rpc::FieldInfo::new(
                         "old",
@@ -24,7 +24,7 @@ const _: () = {
                         5,
                         <Option<
                             pb::Old,
-                        > as __rpc::prost_field::ProstField<_>>::field_type,
+                        > as __rpc::Sendable<__rpc::prost_field::Prost<_>>>::field_type,
                     ),
                 ],
             ),
@@ -36,48 +36,61 @@ const _: () = {
             name: "Greeting",
             fields: &["text", "at", "old"],
             tags: &[1, 4, 5],
+            may_be_missing: &[],
+            former_names: &[],
         };
         fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
-            <String as __rpc::Field>::emit_field(&self.text, 1, __sink);
-            <u64 as __rpc::Field>::emit_field(&self.at, 4, __sink);
+            <String as __rpc::Sendable>::emit_field(&self.text, 1, __sink);
+            <u64 as __rpc::Sendable>::emit_field(&self.at, 4, __sink);
             <Option<
                 pb::Old,
-            > as __rpc::prost_field::ProstField<_>>::emit_field(&self.old, 5, __sink);
+            > as __rpc::Sendable<
+                __rpc::prost_field::Prost<_>,
+            >>::emit_field(&self.old, 5, __sink);
         }
         #[inline]
         fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = (__rpc::None, __rpc::None, __rpc::None);
+            let mut __slots = (
+                ::core::option::Option::None,
+                ::core::option::Option::None,
+                ::core::option::Option::None,
+            );
             if __S::HAS_KEYS {
-                while let __rpc::Some(__tag) = __S::key(__source) {
+                while let ::core::option::Option::Some(__tag) = __S::key(__source) {
                     match __tag {
                         1 => {
-                            <String as __rpc::Field>::read_field(
+                            <String as __rpc::Sendable>::read_field(
                                 &mut __slots.0,
                                 __source,
                             )
                         }
-                        4 => <u64 as __rpc::Field>::read_field(&mut __slots.1, __source),
+                        4 => {
+                            <u64 as __rpc::Sendable>::read_field(
+                                &mut __slots.1,
+                                __source,
+                            )
+                        }
                         5 => {
                             <Option<
                                 pb::Old,
-                            > as __rpc::prost_field::ProstField<
-                                _,
+                            > as __rpc::Sendable<
+                                __rpc::prost_field::Prost<_>,
                             >>::read_field(&mut __slots.2, __source)
                         }
                         _ => __S::skip(__source),
                     }
                 }
             }
-            <String as __rpc::Field>::complete_field(&mut __slots.0, __source);
-            <u64 as __rpc::Field>::complete_field(&mut __slots.1, __source);
+            <String as __rpc::Sendable>::complete_field(&mut __slots.0, __source);
+            <u64 as __rpc::Sendable>::complete_field(&mut __slots.1, __source);
             <Option<
                 pb::Old,
-            > as __rpc::prost_field::ProstField<
-                _,
+            > as __rpc::Sendable<
+                __rpc::prost_field::Prost<_>,
             >>::complete_field(&mut __slots.2, __source);
-            if let __rpc::Some(__error) = __S::error(__source) {
+            if let ::core::option::Option::Some(__error) = __S::error(__source) {
                 return __rpc::Result::Err(__error);
             }
             __rpc::Result::Ok(Self {
@@ -89,20 +102,20 @@ const _: () = {
         #[inline]
         fn merge(
             &mut self,
-            __tag: __rpc::u32,
+            __tag: ::core::primitive::u32,
             __wire: __rpc::WireType,
             __input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
             match __tag {
                 1 => {
-                    return <String as __rpc::Field>::merge_field(
+                    return <String as __rpc::Sendable>::merge_field(
                         &mut self.text,
                         __wire,
                         __input,
                     );
                 }
                 4 => {
-                    return <u64 as __rpc::Field>::merge_field(
+                    return <u64 as __rpc::Sendable>::merge_field(
                         &mut self.at,
                         __wire,
                         __input,
@@ -111,8 +124,8 @@ const _: () = {
                 5 => {
                     return <Option<
                         pb::Old,
-                    > as __rpc::prost_field::ProstField<
-                        _,
+                    > as __rpc::Sendable<
+                        __rpc::prost_field::Prost<_>,
                     >>::merge_field(&mut self.old, __wire, __input);
                 }
                 _ => {}
@@ -162,11 +175,11 @@ const _: () = {
                 Self::Other(number) => *number,
             }
         }
-        fn from_number(number: i32) -> __rpc::Option<Self> {
+        fn from_number(number: i32) -> ::core::option::Option<Self> {
             match number {
-                0 => __rpc::Some(Self::Red),
-                4 => __rpc::Some(Self::DarkBlue),
-                _ => __rpc::Some(Self::Other(number)),
+                0 => ::core::option::Option::Some(Self::Red),
+                4 => ::core::option::Option::Some(Self::DarkBlue),
+                _ => ::core::option::Option::Some(Self::Other(number)),
             }
         }
     }
@@ -180,7 +193,7 @@ const _: () = {
                 Self::DarkBlue => __out.serialize_unit_variant("Color", 1, "DarkBlue"),
                 Self::Other(__value) => {
                     <i32 as __rpc::Sendable<
-                        { __rpc::PRESENT },
+                        __rpc::Way<{ __rpc::PRESENT }>,
                     >>::write_variant(__value, ("Color", 2, "Other"), __out)
                 }
             }
@@ -192,17 +205,26 @@ const _: () = {
         }
     }
     impl __rpc::serial::Variants for Color {
-        const VARIANTS: &'static [&'static __rpc::str] = &["Red", "DarkBlue", "Other"];
+        const VARIANTS: &'static [&'static ::core::primitive::str] = &[
+            "Red",
+            "DarkBlue",
+            "Other",
+        ];
+        fn unknown() -> ::core::option::Option<Self> {
+            ::core::option::Option::Some(Self::Other(-2_147_483_648))
+        }
         #[inline]
         fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
-            __position: __rpc::usize,
+            __position: ::core::primitive::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Red),
                 1 => __input.unit_variant().map(|()| Self::DarkBlue),
                 2 => {
-                    <i32 as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
+                    <i32 as __rpc::Sendable<
+                        __rpc::Way<{ __rpc::PRESENT }>,
+                    >>::read_variant(__input)
                         .map(Self::Other)
                 }
                 _ => __rpc::serial::unknown_variant("Color"),
@@ -252,13 +274,13 @@ const _: () = {
                                     "by",
                                     "",
                                     1,
-                                    <i32 as __rpc::Field>::field_type,
+                                    <i32 as __rpc::Sendable>::field_type,
                                 ),
                                 __rpc::FieldInfo::new(
                                     "of",
                                     "",
                                     2,
-                                    <Box<Self> as __rpc::Field>::field_type,
+                                    <Box<Self> as __rpc::Sendable>::field_type,
                                 ),
                             ],
                         ),
@@ -270,17 +292,17 @@ const _: () = {
                         7,
                         __rpc::VariantPayload::Value(|schema| {
                             <Color as __rpc::Sendable<
-                                { __rpc::PRESENT },
+                                __rpc::Way<{ __rpc::PRESENT }>,
                             >>::field_type(schema)
                                 .value()
                         }),
                     ),
                 ],
-                unknown: __rpc::Option::Some(3usize),
+                unknown: ::core::option::Option::Some(3usize),
             },
         );
         const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(0, 7)];
-        fn put_fields(&self, out: &mut __rpc::BytesMut) {
+        fn put_fields(&self, out: &mut __rpc::Output<'_>) {
             match self {
                 Self::Started => <() as __rpc::Value>::put_always(&(), 1, out),
                 Self::Moved { .. } => {
@@ -292,7 +314,7 @@ const _: () = {
                 }
                 Self::Painted(f0) => {
                     <Color as __rpc::Sendable<
-                        { __rpc::PRESENT },
+                        __rpc::Way<{ __rpc::PRESENT }>,
                     >>::emit_field(f0, 7, out)
                 }
                 Self::Unknown => {}
@@ -301,9 +323,9 @@ const _: () = {
         fn take_fields(
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            match __rpc::proto::take_choice(input)? {
-                __rpc::Some(value) => __rpc::Result::Ok(value),
-                __rpc::None => __rpc::Result::Ok(Self::Unknown),
+            match __rpc::take_choice(input)? {
+                ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
+                ::core::option::Option::None => __rpc::Result::Ok(Self::Unknown),
             }
         }
         #[inline]
@@ -311,22 +333,22 @@ const _: () = {
             &mut self,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            __rpc::proto::merge_choice(self, input)
+            __rpc::merge_choice(self, input)
         }
     }
     impl __rpc::Choice for Event {
         fn take_variant(
-            old: __rpc::Option<&mut Self>,
-            tag: __rpc::u32,
+            old: ::core::option::Option<&mut Self>,
+            tag: ::core::primitive::u32,
             wire: __rpc::WireType,
             input: &mut __rpc::Input<'_>,
-        ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+        ) -> __rpc::Result<::core::option::Option<Self>, __rpc::DecodeError> {
             let field;
             let taken = match tag {
                 1 => {
                     field = "started";
                     <() as __rpc::Value>::take_as_field(wire, input)
-                        .map(|()| __rpc::Some(Self::Started))
+                        .map(|()| ::core::option::Option::Some(Self::Started))
                 }
                 2 => {
                     field = "moved";
@@ -335,8 +357,8 @@ const _: () = {
                         _,
                     >(
                         match old {
-                            __rpc::Some(Self::Moved { .. }) => old,
-                            _ => __rpc::None,
+                            ::core::option::Option::Some(Self::Moved { .. }) => old,
+                            _ => ::core::option::Option::None,
                         },
                         wire,
                         input,
@@ -345,22 +367,22 @@ const _: () = {
                 7 => {
                     field = "painted";
                     match old {
-                        __rpc::Some(Self::Painted(f0)) => {
-                            __rpc::proto::unchanged(
+                        ::core::option::Option::Some(Self::Painted(f0)) => {
+                            __rpc::unchanged(
                                 <Color as __rpc::Sendable<
-                                    { __rpc::PRESENT },
+                                    __rpc::Way<{ __rpc::PRESENT }>,
                                 >>::merge_field(f0, wire, input),
                             )
                         }
                         _ => {
                             <Color as __rpc::Sendable<
-                                { __rpc::PRESENT },
+                                __rpc::Way<{ __rpc::PRESENT }>,
                             >>::take_field(wire, input)
-                                .map(|f0| __rpc::Some(Self::Painted(f0)))
+                                .map(|f0| ::core::option::Option::Some(Self::Painted(f0)))
                         }
                     }
                 }
-                _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+                _ => return __rpc::unchanged(input.skip(tag, wire)),
             };
             taken.map_err(|error| error.within("Event", field))
         }
@@ -370,34 +392,46 @@ const _: () = {
             name: "Event",
             fields: &["by", "of"],
             tags: &[1, 2],
+            may_be_missing: &[],
+            former_names: &[],
         };
         fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
-            if let __rpc::Some(Self::Moved { by: f0, of: f1 }) = __rpc::Some(self) {
-                <i32 as __rpc::Field>::emit_field(f0, 1, __sink);
-                <Box<Self> as __rpc::Field>::emit_field(f1, 2, __sink);
+            if let ::core::option::Option::Some(Self::Moved { by: f0, of: f1 }) = ::core::option::Option::Some(
+                self,
+            ) {
+                <i32 as __rpc::Sendable>::emit_field(f0, 1, __sink);
+                <Box<Self> as __rpc::Sendable>::emit_field(f1, 2, __sink);
             }
         }
         #[inline]
         fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
             __source: &mut __S,
         ) -> __rpc::Result<Self, __S::Error> {
-            let mut __slots = (__rpc::None, __rpc::None);
+            let mut __slots = (
+                ::core::option::Option::None,
+                ::core::option::Option::None,
+            );
             if __S::HAS_KEYS {
-                while let __rpc::Some(__tag) = __S::key(__source) {
+                while let ::core::option::Option::Some(__tag) = __S::key(__source) {
                     match __tag {
-                        1 => <i32 as __rpc::Field>::read_field(&mut __slots.0, __source),
+                        1 => {
+                            <i32 as __rpc::Sendable>::read_field(
+                                &mut __slots.0,
+                                __source,
+                            )
+                        }
                         2 => {
                             <Box<
                                 Self,
-                            > as __rpc::Field>::read_field(&mut __slots.1, __source)
+                            > as __rpc::Sendable>::read_field(&mut __slots.1, __source)
                         }
                         _ => __S::skip(__source),
                     }
                 }
             }
-            <i32 as __rpc::Field>::complete_field(&mut __slots.0, __source);
-            <Box<Self> as __rpc::Field>::complete_field(&mut __slots.1, __source);
-            if let __rpc::Some(__error) = __S::error(__source) {
+            <i32 as __rpc::Sendable>::complete_field(&mut __slots.0, __source);
+            <Box<Self> as __rpc::Sendable>::complete_field(&mut __slots.1, __source);
+            if let ::core::option::Option::Some(__error) = __S::error(__source) {
                 return __rpc::Result::Err(__error);
             }
             __rpc::Result::Ok(Self::Moved {
@@ -408,17 +442,21 @@ const _: () = {
         #[inline]
         fn merge(
             &mut self,
-            __tag: __rpc::u32,
+            __tag: ::core::primitive::u32,
             __wire: __rpc::WireType,
             __input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            if let __rpc::Some(Self::Moved { by: f0, of: f1 }) = __rpc::Some(self) {
+            if let ::core::option::Option::Some(Self::Moved { by: f0, of: f1 }) = ::core::option::Option::Some(
+                self,
+            ) {
                 match __tag {
-                    1 => return <i32 as __rpc::Field>::merge_field(f0, __wire, __input),
+                    1 => {
+                        return <i32 as __rpc::Sendable>::merge_field(f0, __wire, __input);
+                    }
                     2 => {
                         return <Box<
                             Self,
-                        > as __rpc::Field>::merge_field(f1, __wire, __input);
+                        > as __rpc::Sendable>::merge_field(f1, __wire, __input);
                     }
                     _ => {}
                 }
@@ -438,7 +476,7 @@ const _: () = {
                 }
                 Self::Painted(__value) => {
                     <Color as __rpc::Sendable<
-                        { __rpc::PRESENT },
+                        __rpc::Way<{ __rpc::PRESENT }>,
                     >>::write_variant(__value, ("Event", 2, "Painted"), __out)
                 }
                 Self::Unknown => __out.serialize_unit_variant("Event", 3, "Unknown"),
@@ -451,22 +489,27 @@ const _: () = {
         }
     }
     impl __rpc::serial::Variants for Event {
-        const VARIANTS: &'static [&'static __rpc::str] = &[
+        const VARIANTS: &'static [&'static ::core::primitive::str] = &[
             "Started",
             "Moved",
             "Painted",
             "Unknown",
         ];
+        fn unknown() -> ::core::option::Option<Self> {
+            ::core::option::Option::Some(Self::Unknown)
+        }
         #[inline]
         fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(
-            __position: __rpc::usize,
+            __position: ::core::primitive::usize,
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Started),
                 1 => __rpc::record::read_variant::<2, _, _>(__input),
                 2 => {
-                    <Color as __rpc::Sendable<{ __rpc::PRESENT }>>::read_variant(__input)
+                    <Color as __rpc::Sendable<
+                        __rpc::Way<{ __rpc::PRESENT }>,
+                    >>::read_variant(__input)
                         .map(Self::Painted)
                 }
                 3 => __input.unit_variant().map(|()| Self::Unknown),
@@ -492,7 +535,7 @@ const _: () = {
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    ::blixard_rpc::__newtype!(Key, String, false);
+    ::blixard_rpc::__newtype!(Key, String, false, aligned);
     ::blixard_rpc::__single!(Key);
 };
 #[derive(::blixard_rpc::Message)]
@@ -505,7 +548,7 @@ const _: () = {
 };
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
-    ::blixard_rpc::__newtype!(Keys, Vec < Key >, true);
+    ::blixard_rpc::__newtype!(Keys, Vec < Key >, true, aligned);
     ::blixard_rpc::__single!(Keys);
 };
 #[derive(::blixard_rpc::Message)]

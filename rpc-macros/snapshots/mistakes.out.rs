@@ -14,8 +14,7 @@ pub trait Mistakes: ::core::marker::Send + ::core::marker::Sync + 'static {
     "Client of [`Mistakes`]. Implements the trait: each method sends one call through the channel."]
     MistakesClient, #[doc =
     "Server of [`Mistakes`]. Add it to a router to serve an implementation of the trait."]
-    MistakesServer, #[doc =
-    "Represents the service `Mistakes`, which `Mistakes` declares."]
+    MistakesServer, #[doc = "Represents the service `Mistakes`."]
     __of_Mistakes::MistakesService
 }
 use ::blixard_rpc::ConnectClient as _;
@@ -29,7 +28,7 @@ const _: () = {
     }
     ::blixard_rpc::__client!(pub MistakesClient, connect);
     impl<__T: Mistakes> __rpc::Service<__T> for __of_Mistakes::MistakesService {
-        const NAME: &'static __rpc::str = "";
+        const NAME: &'static ::core::primitive::str = "";
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
         }
@@ -37,7 +36,7 @@ const _: () = {
             call.unimplemented()
         }
     }
-    impl<__C: __rpc::Dispatch + __rpc::Clone> Mistakes for MistakesClient<__C> {
+    impl<__C: __rpc::Dispatch + ::core::clone::Clone> Mistakes for MistakesClient<__C> {
         fn right(
             &self,
             name: String,
@@ -56,7 +55,7 @@ const _: () = {
     }
 };
 ::core::compile_error! {
-    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `without_deref`, `serde`, `crate`"
+    "unknown service setting `pakage`: did you mean `package`? Expected one of `package`, `name`, `prefix`, `file_descriptor_set`, `serde`, `crate`"
 }
 ::core::compile_error! {
     "a method cannot be generic, because both sides must know the types that are sent: write concrete types"

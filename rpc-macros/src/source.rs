@@ -1,8 +1,11 @@
-//! Reads the attributes above a macro from the source file. The compiler has applied them already, and does not pass them to the macro.
+//! Facts about the source around a macro: its place, and the attributes above it, which the compiler has applied and does not pass to the macro.
 //!
 //! The file is unknown in some editors. Callers therefore use the result only to prevent or to explain errors that would follow otherwise.
 
-use std::fs;
+use std::{
+    fs,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
 
 use syn::{Attribute, Meta, Token, parse::Parser as _, punctuated::Punctuated};
 
@@ -14,6 +17,17 @@ pub(crate) fn attributes_above() -> Vec<Attribute> {
         Some(attributes_before(&text, here.line(), here.column()))
     };
     read().unwrap_or_default()
+}
+
+/// Returns a suffix that distinguishes the invocation with this input from those in the modules around it. The line is left out, so that
+/// an edit above the invocation renames nothing.
+pub(crate) fn suffix(input: &str) -> String {
+    if !proc_macro::is_available() {
+        return String::new();
+    }
+    let (here, mut hasher) = (proc_macro::Span::call_site(), DefaultHasher::new());
+    (here.file(), here.column(), input).hash(&mut hasher);
+    format!("_{:08x}", hasher.finish() as u32)
 }
 
 /// Returns the content of the attributes, as if all conditions of `#[cfg_attr]` were true.

@@ -4,10 +4,10 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::Type;
 
-/// Generates whether the type has a property of the runtime's `Pick`, such as `VALUE`.
+/// Generates whether the type has a property of the runtime's `TraitProbe`, such as `VALUE`.
 pub(crate) fn is(ty: &Type, property: &str) -> TokenStream {
     let property = format_ident!("IS_{property}");
-    quote!(__rpc::Pick::<#ty>::#property)
+    quote!(__rpc::TraitProbe::<#ty>::#property)
 }
 
 /// Generates the way of the first rule whose type has the property, and `otherwise` if there is none.

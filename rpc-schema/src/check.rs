@@ -2,7 +2,7 @@
 
 use std::{env, path::PathBuf};
 
-use blixard_rpc::method::ServiceDescriptor;
+use blixard_rpc::schema::ServiceDescriptor;
 
 use crate::golden::Golden;
 

@@ -2,7 +2,7 @@
 
 use std::{env, fs, io, process::ExitCode};
 
-use blixard_rpc::method::{ServiceDescriptor, file_descriptor_set, proto_files};
+use blixard_rpc::schema::{ServiceDescriptor, file_descriptor_set, proto_files};
 use prost::Message as _;
 
 use crate::golden::Golden;

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_rpc::{Result, iroh_service, method::ServiceDescriptor};
+use blixard_rpc::{Result, iroh_service, schema::ServiceDescriptor};
 
 pub(crate) fn first() -> &'static ServiceDescriptor {
     /// Greets.
@@ -22,7 +22,7 @@ pub(crate) fn compatible() -> &'static ServiceDescriptor {
     /// Greets.
     #[iroh_service(package = "demo.v1")]
     trait Greeter {
-        async fn greet(&self, name: String, polite: bool) -> Result<u64>;
+        async fn greet(&self, name: String, polite: Option<bool>) -> Result<u64>;
         async fn leave(&self) -> Result<()>;
     }
     GreeterService::descriptor()

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_rpc::method::{ServiceDescriptor, file_descriptor_set, proto_files};
+use blixard_rpc::schema::{ServiceDescriptor, file_descriptor_set, proto_files};
 use prost_types::FileDescriptorSet;
 use protox::{
     Compiler,
@@ -185,7 +185,7 @@ fn compiler(own: impl FileResolver + 'static, others: &FileDescriptorSet) -> Com
     resolver.add(DescriptorSetFileResolver::new(others.clone()));
     resolver.add(GoogleFileResolver::new());
     let mut compiler = Compiler::with_file_resolver(resolver);
-    compiler.include_imports(true);
+    compiler.include_imports(true).include_source_info(true);
     compiler
 }
 

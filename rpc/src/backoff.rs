@@ -14,18 +14,31 @@ pub struct Backoff {
 }
 
 impl Backoff {
+    pub(crate) const JITTER: (f64, f64) = (0.5, 1.0);
+
     /// Returns the delay after `failures` consecutive failures. The full delay is `first`, doubled with each failure after the first, and
     /// at most `longest`. The result lies between half of the full delay and the full delay. `random` must be uniformly distributed over
     /// all 64 bits.
     #[must_use]
     pub fn delay(&self, failures: u32, random: u64) -> Duration {
-        let doubled = 1_u32
-            .checked_shl(failures.saturating_sub(1))
-            .unwrap_or(u32::MAX);
-        let full = self.first.saturating_mul(doubled).min(self.longest);
-        let share = (random >> 32) as u32;
-        let half = full / 2;
-        half + half.mul_f64(f64::from(share) / f64::from(u32::MAX))
+        self.scaled(failures, 2.0, Self::JITTER, random)
+    }
+
+    /// Returns the delay with another factor of growth, and another range of the random factor.
+    pub(crate) fn scaled(
+        &self,
+        failures: u32,
+        growth: f64,
+        (least, most): (f64, f64),
+        random: u64,
+    ) -> Duration {
+        let grown = growth
+            .powf(f64::from(failures.saturating_sub(1)))
+            .min(f64::MAX);
+        let full = (self.first.as_secs_f64() * grown).min(self.longest.as_secs_f64());
+        let share = f64::from((random >> 32) as u32) / f64::from(u32::MAX);
+        let factor = least + (most - least) * share;
+        Duration::try_from_secs_f64(full * factor).unwrap_or(self.longest)
     }
 
     /// Returns [`delay`](Self::delay) with a random number.

@@ -1,4 +1,4 @@
-//! [`Dispatch`], the trait of everything that can carry a call, and the related traits [`Layer`] and [`Connect`].
+//! [`Dispatch`], the trait of everything that can carry a call, and the related traits [`Terminal`], [`Layer`] and [`Connect`].
 //!
 //! The client of each transport implements `Dispatch`, and the server of each transport passes the calls that it receives to a `Dispatch`.
 //! Generated servers, the [`Router`](crate::Router), pooled channels and all middleware implement it too. Any of them can therefore wrap or
@@ -12,8 +12,10 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use crate::connection::Answer;
+use crate::oneway::{Deliveries, FlushOnDrop};
 use crate::{
-    call::{Codec, Deliveries, Peer, Request, Response, Standing},
+    call::{Codec, Peer, Request, Response, Standing},
     connection::ChannelState,
     connection::{Destination, Events},
     method::{MethodDescriptor, ServiceDescriptor},
@@ -32,8 +34,7 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Returns the status of a call that failed before it had a response. A later failure is the last item of the response's body.
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send;
 
-    /// Returns the dispatch that this one wraps. The defaults of all methods below ask that dispatch, so a layer implements only this
-    /// method and [`dispatch`](Self::dispatch).
+    /// Returns the dispatch that this one wraps. A layer implements only this method and [`dispatch`](Self::dispatch).
     ///
     /// # Examples
     /// ```
@@ -76,37 +77,48 @@ pub trait Dispatch: Send + Sync + 'static {
         Box::pin(async move { this.dispatch(request).await })
     }
 
+    /// Returns the router, server, connection, pool or relay at which the calls of this dispatch end. The default asks the
+    /// [inner dispatch](Self::inner_dispatch). A type that implements [`Terminal`] returns itself.
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        match self.inner_dispatch() {
+            Some(inner) => inner.terminal(),
+            None => &Opaque,
+        }
+    }
+}
+
+/// Answers the questions of clients and servers about the end of a chain of layers: a router, a server, a connection, a pool or a relay.
+///
+/// Layers do not implement this trait. They name their [inner dispatch](Dispatch::inner_dispatch), and so pass on all questions together.
+pub trait Terminal: Send + Sync {
     /// Returns the codec in which a client should encode calls to `service`.
     ///
     /// Protobuf is always correct. A transport returns postcard only if it knows that the peer has the same schema. The answer can change
     /// when a connection is replaced.
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner_dispatch()
-            .map_or(Codec::Protobuf, |it| it.codec(service))
+        let _ = service;
+        Codec::Protobuf
     }
 
-    /// Returns the method with this path, if this dispatch serves it. The server of a transport calls this method first, so that the layers
+    /// Returns the method with this path, if this terminal serves it. The server of a transport calls this method first, so that the layers
     /// behind it receive a known method.
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner_dispatch()?.resolve(path)
+        let _ = path;
+        None
     }
 
-    /// Closes the connections below this dispatch, for [`Channel::close`]. Without an inner dispatch,
-    /// the connections stay open until they are dropped.
+    /// Closes the connections, for [`Channel::close`]. By default, they stay open until they are dropped.
     ///
     /// # Errors
     /// Fails if a connection cannot be closed. Failed one-way calls are left to [`Channel::flush`].
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        match self.inner_dispatch() {
-            Some(inner) => inner.close_channel(),
-            None => Box::pin(ready(Ok(()))),
-        }
+        Box::pin(ready(Ok(())))
     }
 
-    /// Returns the state of the connections below this dispatch, for [`Channel::state`].
+    /// Returns the state of the connections, for [`Channel::state`].
     fn channel_state(&self) -> ChannelState {
-        self.inner_dispatch()
-            .map_or(ChannelState::Unknown, Dispatch::channel_state)
+        ChannelState::Unknown
     }
 
     /// Returns whether the calls of this path never compute, and may begin on the task of their connection.
@@ -116,20 +128,24 @@ pub trait Dispatch: Send + Sync + 'static {
         false
     }
 
-    /// Returns the connection, server or group to which this dispatch leads.
+    /// Returns the connection, server or group to which the calls lead.
     ///
     /// If it returns `None`, [`Channel::flush`] covers only the calls through that channel, and
     /// [`Channel::states`] has to sample the state.
     fn destination(&self) -> Option<Destination> {
-        self.inner_dispatch()?.destination()
+        None
     }
 
-    /// Returns the limits that clients and servers apply to the calls that they pass to this dispatch.
+    /// Returns the limits that clients and servers apply to their calls.
     fn size_limits(&self) -> SizeLimits {
-        self.inner_dispatch()
-            .map_or(SizeLimits::new(), Dispatch::size_limits)
+        SizeLimits::new()
     }
 }
+
+/// The terminal of a dispatch that names neither an inner dispatch nor a terminal.
+struct Opaque;
+
+impl Terminal for Opaque {}
 
 impl<D: Dispatch> Dispatch for Arc<D> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
@@ -138,11 +154,6 @@ impl<D: Dispatch> Dispatch for Arc<D> {
 
     fn dispatch_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
         (**self).dispatch_boxed(request)
-    }
-
-    #[inline]
-    fn is_inline(&self, path: &str) -> bool {
-        (**self).is_inline(path)
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {
@@ -178,6 +189,27 @@ pub trait Layer: Send + Sync + 'static {
         true
     }
 
+    /// Returns whether this layer decides who may call, as [`Authorize`](crate::middleware::Authorize) does. A server with such a layer
+    /// leaves the decision to it, and does not ask its clients for its ticket. It also asks the layer which
+    /// connections to list and to call.
+    ///
+    /// The default implementation returns `false`.
+    fn is_rule(&self) -> bool {
+        false
+    }
+
+    /// Wraps `inner` in the parts of this layer that decide about a call. A layer with roles is left out, because its standings say who
+    /// belongs to the server.
+    #[doc(hidden)]
+    fn authorizers(&self, inner: Option<Channel>) -> Option<Channel> {
+        if !self.is_rule() || self.standing(&Peer::Unknown).is_some() {
+            return inner;
+        }
+        Some(Channel::new(
+            self.layer(inner.unwrap_or_else(|| Channel::new(Permitted))),
+        ))
+    }
+
     /// Wraps `inner`. All results with the same `state` act as one: a router wraps its services again after each change.
     #[doc(hidden)]
     fn layer_shared<D: Dispatch>(&self, inner: D, state: &LayerState) -> Self::Dispatch<D> {
@@ -189,6 +221,15 @@ pub trait Layer: Send + Sync + 'static {
     #[doc(hidden)]
     fn reverse(&self, channel: Channel) -> Channel {
         channel
+    }
+}
+
+/// Answers the questions that have passed all authorizers.
+struct Permitted;
+
+impl Dispatch for Permitted {
+    async fn dispatch(&self, _: Request) -> Result<Response> {
+        Ok(Response::new(crate::call::Body::empty()))
     }
 }
 
@@ -256,11 +297,11 @@ pub trait Connect: Send + Sync + 'static {
         false
     }
 
-    /// Asks a member of a group whether it is serving. Returns `None` if it has no such service.
+    /// Asks a member of a group for its health.
     #[doc(hidden)]
-    fn is_serving(member: Channel) -> BoxFuture<'static, Option<bool>> {
-        drop(member);
-        Box::pin(ready(None))
+    fn probe(member: Channel, timeout: Duration) -> BoxFuture<'static, Answer> {
+        drop((member, timeout));
+        Box::pin(ready(Answer::Alive(Duration::ZERO)))
     }
 }
 
@@ -314,6 +355,8 @@ impl std::error::Error for Refused {}
 /// ```
 #[derive(Clone)]
 pub struct Channel {
+    /// Set on the channels of `connect`, except on the clones that carry calls. It is dropped before the connection.
+    pub(crate) flush_on_drop: Option<Arc<FlushOnDrop>>,
     inner: Arc<dyn Erased>,
     pub(crate) deliveries: Arc<Deliveries>,
     /// `None` if the limits can change, because their server may not have started yet.
@@ -324,12 +367,13 @@ impl Channel {
     /// Erases the type of `dispatch`.
     pub fn new(dispatch: impl Dispatch) -> Self {
         let deliveries = Arc::<Deliveries>::default();
-        if let Some(destination) = dispatch.destination() {
+        if let Some(destination) = dispatch.terminal().destination() {
             deliveries.bind(|| Some(destination));
         }
         Self {
-            sizes: Some(dispatch.size_limits()),
+            sizes: Some(dispatch.terminal().size_limits()),
             inner: Arc::new(dispatch),
+            flush_on_drop: None,
             deliveries,
         }
     }
@@ -347,12 +391,12 @@ impl Channel {
         }
     }
 
-    /// Puts a dispatch around this channel, which remains the same handle.
-    pub(crate) fn wrap<D: Dispatch>(self, wrap: impl FnOnce(Self) -> D) -> Self {
-        Self {
-            inner: Arc::new(wrap(self.clone())),
-            ..self
-        }
+    /// Returns the limits for the messages and the metadata of calls through this channel.
+    #[must_use]
+    #[inline]
+    pub fn size_limits(&self) -> SizeLimits {
+        self.sizes
+            .unwrap_or_else(|| self.inner.terminal_erased().size_limits())
     }
 
     /// Waits until the server has handled the one-way calls that clients have made so far to the
@@ -388,7 +432,7 @@ impl Channel {
         if self.deliveries.is_closed() {
             return ChannelState::Closed;
         }
-        self.inner.state_erased()
+        self.inner.terminal_erased().channel_state()
     }
 
     /// Returns the current [state](Self::state), and then its changes until the channel is closed or
@@ -407,6 +451,7 @@ impl Channel {
                     inner: inner.upgrade()?,
                     deliveries: deliveries.upgrade()?,
                     sizes: None,
+                    flush_on_drop: None,
                 }
                 .state(),
             )
@@ -443,12 +488,19 @@ impl Dispatch for Channel {
     }
 
     #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Channel {
+    #[inline]
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec_erased(service)
+        self.inner.terminal_erased().codec(service)
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve_erased(path)
+        self.inner.terminal_erased().resolve(path)
     }
 
     fn channel_state(&self) -> ChannelState {
@@ -457,17 +509,17 @@ impl Dispatch for Channel {
 
     #[inline]
     fn size_limits(&self) -> SizeLimits {
-        self.sizes.unwrap_or_else(|| self.inner.sizes_erased())
+        Self::size_limits(self)
     }
 
     fn destination(&self) -> Option<Destination> {
-        self.inner.destination_erased()
+        self.inner.terminal_erased().destination()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             self.deliveries.close().await;
-            self.inner.close_erased().await
+            self.inner.terminal_erased().close_channel().await
         })
     }
 }
@@ -487,12 +539,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 trait Erased: Send + Sync {
     fn dispatch_erased(&self, request: Request) -> BoxFuture<'_, Result<Response>>;
     fn owned_erased(self: Arc<Self>, request: Request) -> BoxFuture<'static, Result<Response>>;
-    fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec;
-    fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor>;
-    fn close_erased(&self) -> BoxFuture<'_, Result<()>>;
-    fn state_erased(&self) -> ChannelState;
-    fn destination_erased(&self) -> Option<Destination>;
-    fn sizes_erased(&self) -> SizeLimits;
+    fn terminal_erased(&self) -> &dyn Terminal;
 }
 
 impl<D: Dispatch> Erased for D {
@@ -504,28 +551,8 @@ impl<D: Dispatch> Erased for D {
         self.dispatch_owned(request)
     }
 
-    fn codec_erased(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.codec(service)
-    }
-
-    fn resolve_erased(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.resolve(path)
-    }
-
-    fn close_erased(&self) -> BoxFuture<'_, Result<()>> {
-        self.close_channel()
-    }
-
-    fn state_erased(&self) -> ChannelState {
-        self.channel_state()
-    }
-
-    fn destination_erased(&self) -> Option<Destination> {
-        self.destination()
-    }
-
-    fn sizes_erased(&self) -> SizeLimits {
-        self.size_limits()
+    fn terminal_erased(&self) -> &dyn Terminal {
+        self.terminal()
     }
 }
 
@@ -545,23 +572,7 @@ impl Dispatch for Limited {
         self.0.dispatch_erased(request)
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec_erased(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve_erased(path)
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.0.close_erased()
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.0.state_erased()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.0.destination_erased()
+    fn terminal(&self) -> &dyn Terminal {
+        self.0.terminal_erased()
     }
 }

@@ -73,23 +73,23 @@
 //! Everything that can carry a call implements [`Dispatch`]: the client of each transport, generated servers, the [`Router`], connection
 //! pools and middleware. These parts can therefore be combined freely, and unary and streaming calls take the same path through them.
 //!
-//! | Task | Module | Contents |
+//! | Task | Module or item | Contents |
 //! |---|---|---|
 //! | Configure | [`setup`] | the builders and handles of [`serve`] and [`connect`] |
 //! | | [`middleware`] | layers for deadlines, limits, retries, authorization, tracing and metrics |
 //! | | [`transport`] | in memory, iroh and gRPC, with their settings |
-//! | | [`pool`], [`backoff`] | reuse of connections, and delays between attempts |
+//! | | [`Pool`], [`Backoff`] | reuse of connections, and delays between attempts |
 //! | | [`runner`] | serves on both networks, and moves a service between them without losing calls |
 //! | | `discovery` | servers on the local network (feature `mdns`) |
 //! | Observe and test | [`observe`] | metrics in the Prometheus text format, and the propagation of traces |
 //! | | [`inspect`] | the connections, calls and limits of a running server |
 //! | | [`peers`] | events and states of connections |
 //! | | `testing` | simulation, injected faults, and a conformance suite for transports |
-//! | Extend | [`dispatch`] | the traits [`Dispatch`], [`Layer`] and [`Connect`] |
-//! | | [`call`], [`metadata`], [`status`], [`code`] | requests, responses and their parts |
+//! | Extend | [`Dispatch`], [`Terminal`], [`Layer`], [`Connect`] | the traits of middleware and transports |
+//! | | [`call`], [`status`] | requests, responses and their parts |
 //! | | [`client`], [`server`] | the base of generated clients and servers |
 //! | | [`message`](mod@message), [`codec`] | the types that calls can send, and their encodings |
-//! | Write tools | [`method`] | descriptors of services and methods, and the `.proto` text of a service |
+//! | Write tools | [`schema`] | descriptors of services and methods, and the `.proto` text of a service |
 //! | | [`reflection`] | describes services to tools, on every transport |
 //! | | `transcode` | converts between encoded messages and proto3 JSON |
 //!
@@ -108,7 +108,7 @@
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |
 //! | `json` | `Json<T>`, which sends a serde type as text, and service configs in JSON |
-//! | `opentelemetry`, `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.31, 0.32 and 0.33 |
+//! | `opentelemetry-0-32`, `opentelemetry-0-33` | [distributed traces](middleware::Trace#opentelemetry), for the versions 0.32 and 0.33 |
 //! | `testing`, `transcode` | the modules with these names |
 //! | `testing-browser` | the part of `testing` that needs no threads |
 //!
@@ -132,43 +132,38 @@ extern crate self as blixard_rpc;
 mod platform;
 
 #[doc(hidden)]
+#[allow(unnameable_types, reason = "generated code infers these types")]
 pub mod codegen;
 mod macros;
-// Shared with the programs of this workspace. Not part of the public interface.
-#[cfg(feature = "config")]
-#[doc(hidden)]
-pub mod duration;
 
-// The crates above this one read their files with the same limits.
-#[doc(hidden)]
-pub use platform::small_file;
-
-// `link`, `proto` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits by
-// the path in `codegen`.
-pub mod backoff;
+// `checks`, `link` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits
+// by the path in `codegen`.
 pub mod call;
 pub mod client;
-pub mod code;
 pub mod codec;
 #[cfg(feature = "mdns")]
 pub mod discovery;
-pub mod dispatch;
 #[cfg(any(doc, doctest))]
 pub mod guide;
 pub mod inspect;
 #[cfg_attr(doc, doc(hidden))]
 pub mod link;
 pub mod message;
-pub mod metadata;
-pub mod method;
 pub mod middleware;
 pub mod observe;
 pub mod peers;
-pub mod pool;
-#[cfg_attr(doc, doc(hidden))]
-pub mod proto;
 pub mod reflection;
 pub mod runner;
+/// Descriptors of services and methods, and the `.proto` text of a service.
+pub mod schema {
+    pub use crate::{
+        method::{
+            ErrorDetail, Fingerprint, MethodDescriptor, ServiceDescriptor, Shape,
+            file_descriptor_set, proto_files,
+        },
+        proto::{Schema, SchemaError},
+    };
+}
 pub mod server;
 pub mod setup;
 pub mod status;
@@ -182,7 +177,23 @@ pub mod wire;
 /// The traits of generated code that errors of the compiler name.
 #[cfg_attr(doc, doc(hidden))]
 pub mod checks {
-    pub use crate::codegen::{Lendable, Sendable, Transferable};
+    pub use crate::codegen::{
+        ErrorOfCall, Fallible, Lendable, Sendable, Transferable, Value, Way, convert, prost_field,
+    };
+}
+/// Items that the other crates of this workspace share. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    #[cfg(feature = "config")]
+    pub use crate::duration::parse as parse_duration;
+    pub use crate::{
+        platform::small_file,
+        proto::{
+            EncodedFiles, Recipient, encoded_limit_bytes, outline, print, read_stored,
+            write_stored, write_stored_unchecked,
+        },
+        text::LogLimiter,
+    };
 }
 
 #[cfg_attr(
@@ -191,9 +202,23 @@ pub mod checks {
 )]
 mod admission;
 mod agreement;
+mod backoff;
+mod code;
 mod connection;
+#[cfg(any(feature = "iroh", feature = "grpc-tls"))]
+mod credentials;
+mod dispatch;
+#[cfg(feature = "config")]
+mod duration;
+mod metadata;
+mod method;
+mod oneway;
+mod pool;
+#[allow(unnameable_types, reason = "generated code infers most of these types")]
+mod proto;
 mod registry;
 mod relay;
+mod retry;
 mod size_limits;
 mod text;
 
@@ -206,6 +231,7 @@ pub use blixard_rpc_macros::RpcError;
 #[doc = include_str!("../docs/iroh_service.md")]
 pub use blixard_rpc_macros::iroh_service;
 // The example can only be compiled in this crate. rustdoc appends the macro's own documentation.
+pub use backoff::Backoff;
 /// Makes a struct or an enum usable in calls.
 ///
 /// # Examples
@@ -229,29 +255,25 @@ pub use blixard_rpc_macros::iroh_service;
 /// # Reference
 ///
 pub use blixard_rpc_macros::message;
-pub use call::{Context, Peer, Streaming};
-pub use client::{CallOptions, ResponseMetadata};
+pub use call::{context::Context, payload::Streaming, peer::Peer};
+pub use client::options::{CallOptions, ResponseMetadata};
 pub use code::Code;
-pub use dispatch::{Channel, Connect, Dispatch, Layer};
-pub use message::Message;
-pub use metadata::Metadata;
+pub use dispatch::{BoxFuture, Channel, Connect, Dispatch, Layer, Terminal};
+pub use message::codec::Message;
+pub use metadata::{InvalidMetadata, Metadata};
 pub use method::Priority;
 pub use platform::{block_on, task::spawn};
 pub use pool::{Pool, PoolConfig, PooledChannel};
 #[cfg(feature = "json")]
-#[doc(inline)]
 pub use proto::Json;
-#[doc(inline)]
 pub use proto::Postcard;
 pub use relay::Relay;
-pub use server::Router;
-#[cfg(feature = "iroh")]
-pub use setup::Reach;
+pub use server::router::Router;
+pub use setup::client::{ConnectClient, Group, connect};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-pub use setup::serve;
-pub use setup::{ConnectClient, Group, connect};
+pub use setup::serve::serve;
 pub use size_limits::SizeLimits;
-pub use status::{Result, Status};
-pub use transport::Memory;
+pub use status::error::{Result, Status};
 #[cfg(feature = "iroh")]
-pub use transport::iroh::NetworkConfig;
+pub use transport::iroh::network::{NetworkConfig, Reach};
+pub use transport::memory::Memory;

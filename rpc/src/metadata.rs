@@ -1,17 +1,17 @@
 //! [`Metadata`]: ordered key-value pairs that accompany the messages of a call.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, mem};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// Number of bytes that each entry adds to the size of its key and value, as HTTP/2 counts headers ([RFC 9113, section
 /// 6.5.2](https://www.rfc-editor.org/rfc/rfc9113#section-6.5.2)).
-pub const ENTRY_OVERHEAD_BYTES: usize = 32;
+pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 /// Keys that metadata cannot use, in addition to all keys that begin with `grpc-`. gRPC and HTTP/2 send some of these headers themselves,
 /// and HTTP/2 forbids the others ([RFC 9113, section 8.2.2](https://www.rfc-editor.org/rfc/rfc9113#section-8.2.2)).
-pub const RESERVED_KEYS: [&str; 10] = [
+pub(crate) const RESERVED_KEYS: [&str; 10] = [
     "connection",
     "content-length",
     "content-type",
@@ -27,18 +27,25 @@ pub const RESERVED_KEYS: [&str; 10] = [
 /// An ordered multimap of metadata entries.
 ///
 /// Keys consist of lower-case ASCII letters, digits, `_`, `-` and `.`. Values of keys that end in `-bin` are arbitrary bytes. All other
-/// values are printable ASCII text. Keys that begin with `grpc-` and the [`RESERVED_KEYS`] are reserved for transports. These are the rules
+/// values are printable ASCII text. Transports reserve the keys that begin with `grpc-`, and `connection`, `content-length`,
+/// `content-type`, `host`, `keep-alive`, `proxy-connection`, `te`, `transfer-encoding`, `upgrade` and `user-agent`. These are the rules
 /// of [gRPC over HTTP/2](https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md), so that every transport carries metadata
 /// unchanged.
 ///
-/// `Debug` hides the values of `authorization`, `proxy-authorization`, `cookie` and `set-cookie`. It shows secrets under all other keys.
+/// `Debug` shows the keys and no values, because any value may be a secret. To print values, use [`iter`](Self::iter).
 #[derive(Clone, Default)]
 pub struct Metadata {
     /// Boxed to keep the field small: most calls have no entries, and each request and response is moved several times.
     entries: Option<Box<Entries>>,
 }
 
-type Entries = SmallVec<[Entry; 2]>;
+#[derive(Clone, Default)]
+struct Entries {
+    list: SmallVec<[Entry; 2]>,
+    /// Number of entries at the start of the list that a status has received from a server.
+    received: usize,
+}
+
 type Entry = (Cow<'static, str>, Bytes);
 
 impl Metadata {
@@ -164,17 +171,46 @@ impl Metadata {
         let Some(entries) = &mut self.entries else {
             return false;
         };
-        let before = entries.len();
-        entries.retain(|(name, _)| name != key);
-        entries.len() != before
+        let Entries { list, received } = &mut **entries;
+        let before = list.len();
+        if *received > 0 {
+            *received -= list[..*received]
+                .iter()
+                .filter(|(name, _)| name == key)
+                .count();
+        }
+        list.retain(|(name, _)| name != key);
+        list.len() != before
     }
 
     /// Appends all entries of `other`.
     pub fn extend(&mut self, other: Self) {
         if self.is_empty() {
             self.entries = other.entries;
+            self.set_received(false);
         } else if let Some(others) = other.entries {
-            self.entries_mut().extend(*others);
+            self.entries_mut().extend(others.list);
+        }
+    }
+
+    /// Marks all present entries as received from a server, or as the program's own.
+    pub(crate) fn set_received(&mut self, is_received: bool) {
+        if let Some(entries) = &mut self.entries {
+            entries.received = if is_received { entries.list.len() } else { 0 };
+        }
+    }
+
+    pub(crate) fn has_received(&self) -> bool {
+        self.entries
+            .as_ref()
+            .is_some_and(|entries| entries.received > 0)
+    }
+
+    /// Removes the received entries, and keeps those that the program has added since.
+    pub(crate) fn remove_received(&mut self) {
+        if let Some(entries) = &mut self.entries {
+            let received = mem::take(&mut entries.received);
+            entries.list.drain(..received);
         }
     }
 
@@ -198,7 +234,7 @@ impl Metadata {
         self.entries().is_empty()
     }
 
-    /// Returns the size that is compared with limits: the bytes of all keys and values, plus [`ENTRY_OVERHEAD_BYTES`] for each entry.
+    /// Returns the size that is compared with limits: the bytes of all keys and values, plus 32 for each entry.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.entries()
@@ -215,11 +251,11 @@ impl Metadata {
     }
 
     fn entries(&self) -> &[Entry] {
-        self.entries.as_ref().map_or(&[], |entries| entries)
+        self.entries.as_ref().map_or(&[], |entries| &entries.list)
     }
 
-    fn entries_mut(&mut self) -> &mut Entries {
-        self.entries.get_or_insert_default()
+    fn entries_mut(&mut self) -> &mut SmallVec<[Entry; 2]> {
+        &mut self.entries.get_or_insert_default().list
     }
 }
 
@@ -234,24 +270,12 @@ impl Eq for Metadata {}
 impl fmt::Debug for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();
-        for (key, value) in self.entries() {
-            if CREDENTIAL_KEYS.contains(&key.as_ref()) {
-                map.entry(key, &format_args!("[REDACTED]"));
-            } else {
-                map.entry(key, value);
-            }
+        for (key, _) in self.entries() {
+            map.entry(key, &format_args!("[REDACTED]"));
         }
         map.finish()
     }
 }
-
-/// Keys under which HTTP carries credentials. `Debug` hides their values, because programs log requests and statuses with it.
-const CREDENTIAL_KEYS: [&str; 4] = [
-    "authorization",
-    "cookie",
-    "proxy-authorization",
-    "set-cookie",
-];
 
 /// Reason why metadata cannot carry an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -259,7 +283,7 @@ const CREDENTIAL_KEYS: [&str; 4] = [
 pub enum InvalidMetadata {
     /// The key is empty or contains a character other than `a-z`, `0-9`, `_`, `-` and `.`.
     Key(String),
-    /// The key is reserved by gRPC or HTTP/2: it begins with `grpc-` or is one of the [`RESERVED_KEYS`].
+    /// The key is reserved by gRPC or HTTP/2: see [`Metadata`].
     KeyReserved(String),
     /// The key of a binary value does not end in `-bin`.
     KeyNotBinary(String),
@@ -267,6 +291,8 @@ pub enum InvalidMetadata {
     KeyBinary(String),
     /// The text value contains a character that is not printable ASCII.
     Value,
+    /// The metadata of the response was sent already, or the call has ended.
+    Late,
 }
 
 impl fmt::Display for InvalidMetadata {
@@ -288,7 +314,8 @@ impl fmt::Display for InvalidMetadata {
                 f,
                 "metadata key {key:?} ends in \"-bin\": give it bytes with `append_bin`"
             ),
-            Self::Value => f.write_str(
+            Self::Late => f.write_str("the metadata of the response was sent already: set headers before the handler returns, and trailers before its stream ends"),
+Self::Value => f.write_str(
                 "a metadata value has a character that is not printable ASCII; use a \"-bin\" key for bytes",
             ),
         }
@@ -365,17 +392,29 @@ mod tests {
     }
 
     #[test]
-    fn debug_hides_credentials() {
-        for key in CREDENTIAL_KEYS {
-            let mut metadata = Metadata::new();
-            metadata.append(key, "Bearer secret").unwrap();
-            metadata.append("tenant", "blue").unwrap();
-            assert_eq!(
-                format!("{metadata:?}"),
-                format!(r#"{{"{key}": [REDACTED], "tenant": b"blue"}}"#)
-            );
-            assert_eq!(metadata.get(key), Some("Bearer secret"));
+    fn debug_shows_no_values() {
+        let mut metadata = Metadata::new();
+        metadata.append("x-api-key", "secret").unwrap();
+        metadata.append_bin("token-bin", "secret").unwrap();
+        assert_eq!(
+            format!("{metadata:?}"),
+            r#"{"x-api-key": [REDACTED], "token-bin": [REDACTED]}"#
+        );
+        assert_eq!(metadata.get("x-api-key"), Some("secret"));
+    }
+
+    #[test]
+    fn entries_that_are_set_later_are_not_received() {
+        let mut metadata = Metadata::new();
+        for key in ["a", "b", "a", "c"] {
+            metadata.append(key, "received").unwrap();
         }
+        metadata.set_received(true);
+        metadata.insert("a", "own").unwrap();
+        metadata.append("b", "own").unwrap();
+        metadata.remove_received();
+        let entries = Vec::from_iter(metadata.iter().map(|(key, value)| (key, &value[..])));
+        assert_eq!(entries, [("a", &b"own"[..]), ("b", b"own")]);
     }
 
     #[test]

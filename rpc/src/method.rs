@@ -4,14 +4,10 @@ use std::{any::Any, fmt, sync::OnceLock, time::Duration};
 
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
+use crate::proto::SchemaError;
 use crate::proto::{self, Describe, MethodInfo, ServiceInfo};
+pub(crate) use crate::size_limits::MAX_MESSAGE_BYTES;
 use crate::size_limits::SizeLimits;
-// The module `proto` is hidden from the documentation. These items of it belong to the documented interface.
-pub use crate::proto::{
-    Budget, MAX_DEPTH, MAX_MEMORY_BYTES, MAX_UNFOLDED_BYTES, MEMORY_FACTOR, Schema, SchemaError,
-};
-
-pub use crate::size_limits::MAX_MESSAGE_BYTES;
 
 /// Number of messages in each direction of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -77,6 +73,7 @@ impl Priority {
 /// Description of a service, as its trait declares it.
 ///
 /// `#[iroh_service]` generates one `static` descriptor for each service.
+#[non_exhaustive]
 pub struct ServiceDescriptor {
     /// The full name with the package, such as `demo.v1.Greeter`.
     pub name: &'static str,
@@ -88,11 +85,32 @@ pub struct ServiceDescriptor {
     pub deprecated: bool,
     /// The encoded descriptor set of an existing `.proto` file, if the service was declared from one.
     pub file_descriptor_set: Option<&'static [u8]>,
-    /// Computes `fingerprint`. Called once.
+    /// Computes the fingerprint. Called once.
     #[doc(hidden)]
     pub compute_fingerprint: fn(&'static Self) -> Fingerprint,
-    #[doc(hidden)]
-    pub fingerprint: OnceLock<Fingerprint>,
+    pub(crate) cache: Cache,
+}
+
+/// Values that are computed from a service's descriptor on first use.
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    fingerprint: OnceLock<Fingerprint>,
+    /// The outlines of the methods. Their type is erased, because it belongs to a higher floor.
+    pub(crate) outlines: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// The parsed paths of the methods, or `None` for a path that is not valid in HTTP.
+    #[cfg(feature = "grpc")]
+    pub(crate) paths: OnceLock<Vec<Option<http::uri::PathAndQuery>>>,
+}
+
+impl Cache {
+    pub(crate) const fn new() -> Self {
+        Self {
+            fingerprint: OnceLock::new(),
+            outlines: OnceLock::new(),
+            #[cfg(feature = "grpc")]
+            paths: OnceLock::new(),
+        }
+    }
 }
 
 impl ServiceDescriptor {
@@ -105,6 +123,7 @@ impl ServiceDescriptor {
     /// Returns the fingerprint of the schema. Postcard is safe between two peers exactly if their fingerprints are equal.
     pub fn fingerprint(&'static self) -> Fingerprint {
         *self
+            .cache
             .fingerprint
             .get_or_init(|| (self.compute_fingerprint)(self))
     }
@@ -175,6 +194,7 @@ impl ServiceDescriptor {
                     client_streaming: method.shape.client_streams(),
                     server_streaming: method.shape.server_streams(),
                     idempotent: method.idempotent,
+                    no_side_effects: method.no_side_effects,
                     deprecated: method.deprecated,
                 })
                 .collect(),
@@ -215,9 +235,10 @@ impl fmt::Debug for ServiceDescriptor {
 
 /// Type-erased encoding of messages of one type.
 #[doc(hidden)]
-pub type AnyCoding = dyn Any + Send + Sync;
+pub(crate) type AnyCoding = dyn Any + Send + Sync;
 
 /// Description of a method, as its trait declares it.
+#[non_exhaustive]
 pub struct MethodDescriptor {
     /// The path that identifies the method on every transport, such as `/demo.v1.Greeter/Greet`.
     pub path: &'static str,
@@ -227,6 +248,8 @@ pub struct MethodDescriptor {
     pub shape: Shape,
     /// Whether a call can safely be sent more than once, as set by `#[rpc(idempotent)]`.
     pub idempotent: bool,
+    /// Whether a call changes nothing on the server, as set by `#[rpc(no_side_effects)]`.
+    pub no_side_effects: bool,
     /// Whether the method has no response, as set by `#[rpc(oneway)]`.
     pub oneway: bool,
     /// Deadline of calls without a deadline of their own.
@@ -262,6 +285,7 @@ pub struct MethodDescriptor {
 
 /// Typed detail of the statuses of an error type: a message, which `#[derive(RpcError)]` declares.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct ErrorDetail {
     /// Protobuf package of the message.
     pub package: &'static str,

@@ -2,7 +2,7 @@
 
 /// Default limit for a message in each direction, on every transport: 10 MiB. A larger message is
 /// rejected with `RESOURCE_EXHAUSTED`. [`SizeLimits`] raises the limit.
-pub const MAX_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
 
 /// Default limit for the metadata in each direction, as counted by
 /// [`Metadata::size_bytes`](crate::Metadata::size_bytes).
@@ -13,7 +13,7 @@ pub const MAX_METADATA_BYTES: usize = 8 * 1024;
 
 /// Sizes of messages and metadata that one side sends and receives, on all transports.
 ///
-/// A call must be within the limits of both sides. Peers that run a build from before commit `c824683` have the defaults.
+/// A call must be within the limits of both sides.
 ///
 /// ```no_run
 /// # async fn run(router: blixard_rpc::Router) -> blixard_rpc::Result<()> {
@@ -26,21 +26,23 @@ pub const MAX_METADATA_BYTES: usize = 8 * 1024;
 /// # }
 /// ```
 ///
-/// The memory budgets of a server still apply: by default 1000 MiB for all incomplete requests
-/// (`max_inbound_bytes`), and as much for unread responses (`max_unread_bytes`). Raise them too for
-/// messages near that size.
+/// The [total memory for requests](crate::Router::max_inbound_bytes) follows the limit for a message, unless you set it. The limit for unread
+/// responses (`max_unread_bytes`) stays at 1000 MiB, so raise it too for messages near that size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLimits {
     // Narrow, because every request carries a copy.
     message_bytes: u32,
     metadata_bytes: u32,
+    /// Zero for the default, which depends on the length of the message.
+    decoded_kib: u32,
 }
 
 impl SizeLimits {
-    /// The highest limits: messages of 1 GiB, and 128 KiB of metadata.
+    /// The highest limits: messages of 1 GiB, and 128 KiB of metadata. The limit for a decoded message has its default.
     pub const HIGHEST: Self = Self {
         message_bytes: 1 << 30,
         metadata_bytes: 128 << 10,
+        decoded_kib: 0,
     };
 
     /// Returns the defaults: messages of 10 MiB, and 8 KiB of metadata.
@@ -49,6 +51,7 @@ impl SizeLimits {
         Self {
             message_bytes: MAX_MESSAGE_BYTES as u32,
             metadata_bytes: MAX_METADATA_BYTES as u32,
+            decoded_kib: 0,
         }
     }
 
@@ -74,6 +77,31 @@ impl SizeLimits {
         };
         self.metadata_bytes = at_most(max, Self::HIGHEST.metadata_bytes);
         self
+    }
+
+    /// Sets the limit for the memory of each message that this side decodes, rounded up to whole KiB. A message may always use as much
+    /// memory as its own length.
+    ///
+    /// Without this setting, a message may use 64 MiB, or 16 times its length if that is more. A multiple of 64 MiB also multiplies the
+    /// time that serde may spend on the variants of untagged enums. See [the limits of messages](mod@crate::message#limits).
+    #[must_use]
+    #[inline]
+    pub const fn max_decoded_bytes(mut self, max: usize) -> Self {
+        self.decoded_kib = match max {
+            0 => 1,
+            _ => at_most(max.div_ceil(1024), u32::MAX),
+        };
+        self
+    }
+
+    /// Returns the limit for the memory of a decoded message, if it was set.
+    #[must_use]
+    #[inline]
+    pub const fn decoded_bytes(self) -> Option<usize> {
+        match self.decoded_kib {
+            0 => None,
+            kib => Some((kib as usize).saturating_mul(1024)),
+        }
     }
 
     /// Returns the limit for a message.
@@ -110,6 +138,7 @@ impl SizeLimits {
         Self {
             message_bytes: self.message_bytes.max(other.message_bytes),
             metadata_bytes: self.metadata_bytes.max(other.metadata_bytes),
+            decoded_kib: self.decoded_kib.max(other.decoded_kib),
         }
     }
 }

@@ -136,22 +136,18 @@ pub fn file_identity(file: &fs::Metadata) -> String {
     )
 }
 
-/// Returns whether the folder of a machine contains an overlay.
+/// Returns the overlays in the folder of a machine.
 ///
 /// # Errors
 /// Fails if the folder exists, but cannot be read.
 #[doc(hidden)]
-pub fn has_overlays(folder: &Path) -> io::Result<bool> {
-    let files = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        files => files?,
+pub fn overlays_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files: Vec<PathBuf> = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        files => files?.map(|it| Ok(it?.path())).collect::<io::Result<_>>()?,
     };
-    for file in files {
-        if file?.path().extension().is_some_and(|it| it == "qcow2") {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    files.retain(|it| it.extension().is_some_and(|it| it == "qcow2"));
+    Ok(files)
 }
 
 /// Returns the id of the data folder that contains a file, directly or in a subfolder, or `None` if the folder has no identity.

@@ -55,7 +55,7 @@ impl Failure {
             }
             redb::Error::Io(io) if is_full(io) => (
                 Code::ResourceExhausted,
-                ": the disk is full; make room, nothing was changed",
+                ": the disk is full; make room, for example with `blixard trash purge`, nothing was changed",
             ),
             redb::Error::Corrupted(_) => (Code::DataLoss, DAMAGED),
             redb::Error::Io(io) if is_damage(io) => (Code::DataLoss, DAMAGED),
@@ -130,7 +130,9 @@ pub(crate) fn encode(message: &impl Message) -> Result<BytesMut> {
 
 /// Decodes a record from disk or from another node. `whose` describes the owner of the record in error messages.
 pub(crate) fn decode<T: Message>(bytes: &[u8], whose: &str) -> Result<T> {
-    T::decode(Codec::Protobuf, Bytes::copy_from_slice(bytes)).map_err(|status| {
+    // Earlier releases have stored records within this limit.
+    let limits = blixard_rpc::SizeLimits::new().max_decoded_bytes(384 << 20);
+    T::decode_within(Codec::Protobuf, Bytes::copy_from_slice(bytes), limits).map_err(|status| {
         Status::new(
             Code::DataLoss,
             format!("the record of {whose} cannot be read: {}", status.message()),

@@ -7,7 +7,10 @@ use std::io::{Error, ErrorKind};
 ))]
 use std::path::Path;
 
-#[cfg(all(feature = "vm-host", target_os = "linux"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 use blixard_rpc::Code;
 #[cfg(any(
     all(feature = "image-host", unix),
@@ -23,20 +26,53 @@ pub(crate) fn is_full(error: &Error) -> bool {
 }
 
 /// Returns the status code for a failed write, and a hint to append to its message.
-#[cfg(all(feature = "vm-host", target_os = "linux"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 pub(crate) const fn not_written(is_full: bool) -> (Code, &'static str) {
     if is_full {
-        (Code::ResourceExhausted, ": the disk is full; make room")
+        (
+            Code::ResourceExhausted,
+            ": the disk is full; make room, for example with `blixard trash purge`",
+        )
     } else {
         (Code::Unavailable, "")
     }
 }
 
 /// Returns the status for a failed write.
-#[cfg(all(feature = "vm-host", target_os = "linux"))]
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 pub(crate) fn failed(what: impl std::fmt::Display, error: &Error) -> Status {
     let (code, hint) = not_written(is_full(error));
     Status::new(code, format!("{what}: {error}{hint}"))
+}
+
+/// Checks that `needed_bytes` fit on the disk that contains `folder`, beside the space that must stay free.
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
+pub(crate) fn check_room(
+    folder: &Path,
+    what: &str,
+    needed_bytes: u64,
+    keep_free_bytes: u64,
+) -> Result<()> {
+    let free = free_bytes(folder)?;
+    if needed_bytes.saturating_add(keep_free_bytes) <= free {
+        return Ok(());
+    }
+    Err(Status::resource_exhausted(format!(
+        "the disk is full: {what} needs {} MiB in {}, but of the {} MiB that are free there, {} MiB must stay free: make room, for example with `blixard trash purge`",
+        needed_bytes.div_ceil(1 << 20),
+        folder.display(),
+        free >> 20,
+        keep_free_bytes >> 20
+    )))
 }
 
 /// Returns the free space of the disk that contains `folder`, in bytes.

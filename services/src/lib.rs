@@ -10,6 +10,8 @@
 //!   `node-host`, it includes a probe for disk space.
 //! - [`raft`]: `blixard.raft.v1.RaftService`, the messages between the members of a Raft cluster.
 //! - [`status`]: `blixard.status.v1.StatusService`, the state of a node's cluster and its connections to peers.
+//! - `loss` and `trash`, with the feature `image-host` or `vm-host`: tell what an action would lose, and keep what a
+//!   node removes.
 //! - [`vm`]: `blixard.vm.v1.VmService`, the virtual machines of a node. With the feature `vm-host`, a node runs
 //!   machines.
 //!
@@ -18,10 +20,12 @@
 //!
 //! # Cargo features
 //!
-//! Clients need no feature. On other platforms than the listed ones, a feature adds nothing.
+//! Clients need only the default features. On other platforms than the listed ones, a feature adds nothing.
 //!
 //! | Feature | Adds | Platforms |
 //! |---|---|---|
+//! | `clients` (default) | the traits, messages and clients of all services | all |
+//! | `cluster`, `health`, `image`, `raft`, `status`, `vm` | those of one service; `health` includes the module `node` | all |
 //! | `auth` | roles of peers, loaded from a file | all |
 //! | `iroh` | connections of an iroh endpoint in the status service | all |
 //! | `stored` | format and owner of database files, for the other crates of Blixard | all |
@@ -33,6 +37,7 @@
 
 #[cfg(feature = "auth")]
 pub mod auth;
+#[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod data_folder;
 #[cfg(any(
@@ -51,43 +56,49 @@ mod disk;
     all(feature = "vm-host", target_os = "linux")
 ))]
 mod disk_space;
+#[cfg(feature = "health")]
 pub mod health;
+#[cfg(feature = "image")]
 pub mod image;
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
+pub mod loss;
+#[cfg(feature = "health")]
 pub mod node;
 #[doc(hidden)]
 pub mod paced_file;
 #[cfg(any(feature = "auth", all(feature = "vm-host", target_os = "linux")))]
 mod permit;
+#[cfg(feature = "raft")]
 pub mod raft;
 #[doc(hidden)]
 pub mod redb_recovery;
 #[cfg(feature = "stored")]
 #[doc(hidden)]
 pub mod redb_stamp;
+#[cfg(feature = "status")]
 pub mod status;
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
+pub mod trash;
+#[cfg(feature = "vm")]
 pub mod vm;
 
-use blixard_rpc::method::ServiceDescriptor;
-#[doc(hidden)]
-pub use redb_recovery as half_made;
-
 /// Returns the descriptors of all services, for example to generate their schemas.
+#[cfg(feature = "clients")]
 #[must_use]
-pub fn all_descriptors() -> Vec<&'static ServiceDescriptor> {
-    let mut all = descriptors().to_vec();
-    all.push(cluster::ClusterAdminService::descriptor());
-    all
-}
-
-/// Returns the descriptors of the six services of commit `aaa05ce`. Prefer [`all_descriptors`], which includes the later services.
-#[must_use]
-pub fn descriptors() -> [&'static ServiceDescriptor; 6] {
-    [
+pub fn all_descriptors() -> Vec<&'static blixard_rpc::schema::ServiceDescriptor> {
+    vec![
         health::HealthService::descriptor(),
         image::ImagesService::descriptor(),
         node::NodeHealthService::descriptor(),
         raft::RaftService::descriptor(),
         status::NodeStatusService::descriptor(),
         vm::VmsService::descriptor(),
+        cluster::ClusterAdminService::descriptor(),
     ]
 }

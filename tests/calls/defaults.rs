@@ -12,12 +12,8 @@ use std::{
 use blixard_harness::tools::root;
 use blixard_raft_transport::{QueueLimits, TransportConfig};
 use blixard_rpc::{
-    PoolConfig, SizeLimits,
-    backoff::Backoff,
-    inspect::MAX_PAGE_SIZE,
-    method::MAX_MESSAGE_BYTES,
-    peers::ADMISSION_TIMEOUT,
-    runner::{DualConfig, GrpcLimits, RunnerConfig},
+    Backoff, PoolConfig, SizeLimits,
+    runner::{DualConfig, ServerConfig},
     transport::{grpc, iroh},
 };
 
@@ -35,10 +31,13 @@ fn serve_and_connect_document_their_defaults() {
         ],
     );
 
-    let limit = format!("more than [{}", time(ADMISSION_TIMEOUT));
+    let limit = format!(
+        "more than {}",
+        time(seconds("rpc/src/peers/presence.rs", "ADMISSION_TIMEOUT"))
+    );
     check_phrase("rpc/src/setup/serve.rs", "Serve", "admit", &limit);
 
-    let file = "rpc/src/setup/endpoint.rs";
+    let file = "rpc/src/runner/server/endpoint.rs";
     let first = literal(file, "Self::Port(");
     let last = first + literal(file, "low]) % ") - 1;
     let ports = format!("({first} to {last})");
@@ -76,7 +75,7 @@ fn serve_and_connect_document_their_defaults() {
     check(
         "rpc/src/transcode/transcoder.rs",
         "Transcoder",
-        &[("max_message_bytes", bytes(MAX_MESSAGE_BYTES))],
+        &[("max_message_bytes", bytes(it.message_bytes()))],
     );
 }
 
@@ -140,9 +139,9 @@ fn channels_document_their_defaults() {
             longest: Duration::from_secs(literal(file, "from_secs(")),
         })
     };
-    let file = "rpc/src/middleware/retry.rs";
+    let file = "rpc/src/retry/rule.rs";
     check(
-        file,
+        "rpc/src/middleware/retry.rs",
         "Retry",
         &[
             ("max_attempts", count(literal(file, "max_attempts: "))),
@@ -150,8 +149,11 @@ fn channels_document_their_defaults() {
         ],
     );
 
-    let file = "rpc/src/middleware/policy/method.rs";
-    check(file, "MethodPolicy", &[("backoff", delays(file))]);
+    check(
+        "rpc/src/middleware/policy/method.rs",
+        "MethodPolicy",
+        &[("backoff", delays(file))],
+    );
 
     let file = "rpc/src/peers/answers.rs";
     check(
@@ -190,9 +192,12 @@ fn iroh_documents_its_defaults() {
         "IrohServer",
         &[
             ("max_silence", time(iroh::ROAMING_TIMEOUT)),
-            ("max_calls", count(iroh::MAX_CALLS)),
-            ("max_inbound_bytes", bytes(iroh::MAX_INBOUND_BYTES)),
-            ("max_unread_bytes", bytes(iroh::MAX_UNREAD_BYTES)),
+            ("max_calls", count(literal(QUOTAS, "MAX_CALLS: usize = "))),
+            (
+                "max_inbound_bytes",
+                bytes(grpc::GrpcConfig::default().max_inbound_bytes),
+            ),
+            ("max_unread_bytes", bytes(unread_bytes())),
         ],
     );
 
@@ -247,7 +252,13 @@ fn grpc_documents_its_defaults() {
         "GrpcConnector",
         &[
             ("permitted_ping_interval", permitted),
-            ("connect_timeout", time(grpc::CONNECT_TIMEOUT)),
+            (
+                "connect_timeout",
+                time(seconds(
+                    "rpc/src/transport/grpc/client/connector.rs",
+                    "CONNECT_TIMEOUT",
+                )),
+            ),
             ("max_silence", time(timeout)),
         ],
     );
@@ -270,48 +281,17 @@ fn grpc_documents_its_defaults() {
 
 #[test]
 fn configuration_files_document_their_defaults() {
-    let it = GrpcLimits::default().config();
-    let grpc::KeepAlive { interval, timeout } = it.keep_alive.unwrap();
-    let mut rows = grpc_limits(&it, time);
-    rows.push(("max_message_bytes", bytes(it.max_message_bytes)));
-    rows.push(("keep_alive", time(interval)));
-    rows.push(("keep_alive_timeout", time(timeout)));
-    check("rpc/src/runner/config/grpc.rs", "GrpcLimits", &rows);
-
-    let with_interval = GrpcLimits {
-        keep_alive: Some(interval),
-        ..GrpcLimits::default()
-    };
-    let timeout = with_interval.config().keep_alive.unwrap().timeout;
-    check_phrase(
-        "rpc/src/runner/config/grpc.rs",
-        "GrpcLimits",
-        "keep_alive_timeout",
-        &format!("or {} if", time(timeout)),
-    );
-
-    let it = RunnerConfig::parse("mode = 'iroh'", "DEMO", []).unwrap();
+    let config = ServerConfig::parse("mode = 'iroh'", "DEMO", []).unwrap();
     check(
-        "rpc/src/runner/config/settings.rs",
-        "RunnerConfig",
+        "rpc/src/runner/config/server.rs",
+        "ServerConfig",
         &[
             ("mode", NO_NUMBER),
-            ("reflection", code(it.reflection)),
-            ("shutdown_grace", time(it.shutdown_grace)),
-            ("iroh", NO_NUMBER),
-            ("grpc", NO_NUMBER),
+            ("reflection", code(config.reflection)),
+            ("shutdown_grace", time(config.shutdown_grace)),
             ("migration", NO_NUMBER),
             ("dual", NO_NUMBER),
-        ],
-    );
-
-    check(
-        "rpc/src/runner/config/settings.rs",
-        "IrohSettings",
-        &[
-            ("bind", NO_NUMBER),
-            ("secret_key_file", NO_NUMBER),
-            ("relays", code(it.iroh.relays)),
+            ("network", NO_NUMBER),
         ],
     );
 }
@@ -435,7 +415,7 @@ fn requests_document_their_defaults() {
     );
 
     let grace = constant("services/src/vm/machine/stop.rs", "DEFAULT_GRACE");
-    let grace = format!("The default grace period is {}", short_time(grace));
+    let grace = format!("the guest has {}", short_time(grace));
     check_phrase("services/src/vm/api/service.rs", "Vms", "stop", &grace);
 
     let valid_for = constant("node/src/cluster/admission_store.rs", "VALID_FOR");
@@ -450,7 +430,8 @@ fn requests_document_their_defaults() {
         ],
     );
 
-    let size = format!("up to {MAX_PAGE_SIZE}, which is the default");
+    let max = literal("rpc/src/inspect/answers.rs", "MAX_PAGE_SIZE: u32 = ");
+    let size = format!("up to {max}, which is the default");
     check_phrase("rpc/src/inspect/api.rs", "Query", "page_size", &size);
 }
 
@@ -467,6 +448,15 @@ fn the_node_documents_its_defaults() {
             ("access", NO_NUMBER),
             ("metrics", NO_NUMBER),
             ("low_disk_bytes", bytes(default("low_disk_bytes"))),
+            (
+                "trash_days",
+                count(
+                    literal(
+                        "services/src/trash/area.rs",
+                        "KEPT_FOR: Duration = Duration::from_secs(",
+                    ) / 86_400,
+                ),
+            ),
         ],
     );
 
@@ -487,6 +477,8 @@ fn the_node_documents_its_defaults() {
         &[
             ("shared", NO_NUMBER),
             ("max_cached_bytes", bytes(default("max_cached_bytes"))),
+            ("providers", NO_NUMBER),
+            ("relays", NO_NUMBER),
         ],
     );
 }
@@ -495,7 +487,10 @@ fn the_node_documents_its_defaults() {
 fn the_page_of_limits_has_the_defaults() {
     let (sizes, pool) = (SizeLimits::new(), PoolConfig::default());
     let it = iroh::AcceptConfig::default();
-    let (inbound, unread) = (iroh::MAX_INBOUND_BYTES, iroh::MAX_UNREAD_BYTES);
+    let (inbound, unread) = (
+        grpc::GrpcConfig::default().max_inbound_bytes,
+        unread_bytes(),
+    );
     let per_peer = count(it.max_connections_per_peer);
     let handshake = short_time(it.handshake_timeout);
     let connect = short_time(pool.connect_timeout);
@@ -516,8 +511,11 @@ fn the_page_of_limits_has_the_defaults() {
                 count(it.max_calls_per_peer),
             ),
             ("Limits::max_calls", count(it.connection.max_calls)),
-            ("IrohServer::max_calls", count(iroh::MAX_CALLS)),
-            ("IrohServer::max_inbound_bytes", bytes(inbound)),
+            (
+                "IrohServer::max_calls",
+                count(literal(QUOTAS, "MAX_CALLS: usize = ")),
+            ),
+            ("Router::max_inbound_bytes", bytes(inbound)),
             ("IrohServer::max_unread_bytes", bytes(unread)),
         ],
     );
@@ -562,6 +560,21 @@ fn the_tables_of_limits_have_the_constants() {
         }
         assert!(compared > 0, "{page} has no table of constants");
     }
+}
+
+const QUOTAS: &str = "rpc/src/transport/iroh/quotas.rs";
+
+/// Returns the default of `IrohServer::max_unread_bytes`, which is a number of messages.
+fn unread_bytes() -> u64 {
+    literal(QUOTAS, "MAX_UNREAD_BYTES: usize = ") * SizeLimits::new().message_bytes() as u64
+}
+
+/// Returns the value of a private constant.
+fn seconds(file: &str, name: &str) -> Duration {
+    Duration::from_secs(literal(
+        file,
+        &format!("{name}: Duration = Duration::from_secs("),
+    ))
 }
 
 /// Formats the definition of a constant as the tables do. Returns `None` if it is computed from other constants.

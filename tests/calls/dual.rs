@@ -21,11 +21,10 @@ use blixard_harness::{
     udp::UdpRelay,
 };
 use blixard_rpc::{
-    Channel, Code, Context, Layer, Memory, Pool, PoolConfig, PooledChannel, Status,
-    backoff::Backoff,
+    Backoff, Channel, Code, Context, Layer, Memory, Pool, PoolConfig, PooledChannel, Status,
     runner::{
-        Carry, DualChannel, DualConfig, Gate, Migration, MigrationStrategy, Prefer, Standing,
-        Transport,
+        Carry, DualChannel, DualConfig, Gate, Migration, MigrationStrategy, Prefer,
+        SideState as Standing, Transport,
     },
     serve,
     testing::Faults,
@@ -79,11 +78,12 @@ async fn dual(prefer: Prefer, iroh: IrohPeer, grpc: SocketAddr) -> Dual {
 async fn dual_with(config: DualConfig, prefer: Prefer, iroh: IrohPeer, grpc: SocketAddr) -> Dual {
     let strategy = MigrationStrategy::new(Carry::Both(prefer));
     // By default, calls that cannot move would wait for the end of an outage.
-    let connector =
-        IrohConnector::new(endpoint().await).liveness(blixard_rpc::link::LivenessConfig {
+    let connector = IrohConnector::new(endpoint().await).liveness(
+        blixard_rpc::transport::iroh::LivenessConfig {
             timeout: Duration::from_secs(3),
             ..Default::default()
-        });
+        },
+    );
     DualChannel::with_config(
         Pool::with_config(connector, POOL).channel(iroh),
         Pool::with_config(GrpcConnector::new(), POOL).channel(grpc.into()),
@@ -693,7 +693,8 @@ async fn a_side_without_free_slots_is_not_given_up() {
             },
             ..AcceptConfig::default()
         };
-        let iroh = IrohServer::with_config(router(), config).spawn(endpoint().await);
+        let iroh =
+            IrohServer::with_config(router().allow_everyone(), config).spawn(endpoint().await);
         let config = GrpcConfig {
             max_calls_per_connection: PLACES,
             ..GrpcConfig::default()
@@ -876,7 +877,7 @@ async fn behind_relay(book: &Arc<Book>, config: AcceptConfig) -> (ServerHandle, 
         .await
         .expect("the loopback of IPv6 can be bound");
     let target = endpoint.bound_sockets()[0];
-    let server = IrohServer::with_config(book.router(), config).spawn(endpoint);
+    let server = IrohServer::with_config(book.router().allow_everyone(), config).spawn(endpoint);
     (server, UdpRelay::before(target).await.unwrap())
 }
 

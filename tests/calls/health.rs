@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
-    Channel, Code, Memory, Message, Router, Streaming, codec::Codec, method::file_descriptor_set,
+    Channel, Code, Memory, Message, Router, Streaming, codec::Codec, schema::file_descriptor_set,
     transport::iroh::ServerHandle,
 };
 use blixard_services::health::{

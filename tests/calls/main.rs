@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
+mod access;
 mod chain;
 mod defaults;
 mod dual;
@@ -10,9 +11,12 @@ mod everyday;
 mod floors;
 mod health;
 mod injected;
+#[cfg(target_os = "linux")]
+mod memory;
 mod message;
 mod migration;
 mod misled;
+mod oracle;
 mod parallel;
 mod peers;
 mod setup;

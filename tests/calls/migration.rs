@@ -19,8 +19,8 @@ use blixard_harness::{
 use blixard_rpc::{
     Channel, Code, Context, Pool, PooledChannel, Router,
     runner::{
-        Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Mode, Prefer, RunnerConfig,
-        Running, ServiceRunner, Transport,
+        Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Mode, Prefer, Running,
+        ServerConfig, ServiceRunner, Transport,
     },
     transport::{
         grpc::{GrpcConnector, GrpcServer},
@@ -234,7 +234,7 @@ async fn calls_in_flight_stay_on_their_transport() {
     let running = serve(&book, Mode::Dual, Migration::default()).await;
     let client = LedgerClient::new(dual(&running, Migration::default()).await);
     let cx = Context::background();
-    let (sender, ids) = blixard_rpc::Streaming::channel(1);
+    let (sender, ids) = blixard_rpc::Streaming::strict_channel(1);
     sender.send(1).await.unwrap();
     let mut back = soon(client.chat(&cx, ids)).await.unwrap();
     assert_eq!(soon(back.next()).await.unwrap().unwrap(), 1);
@@ -244,7 +244,7 @@ async fn calls_in_flight_stay_on_their_transport() {
         sender.send(number).await.unwrap();
         assert_eq!(soon(back.next()).await.unwrap().unwrap(), number);
     }
-    drop(sender);
+    sender.finish();
     assert!(soon(back.next()).await.is_none());
     assert_eq!(book.came(1), [Transport::Iroh]);
     assert_eq!(book.came(2), [Transport::Grpc]);
@@ -336,7 +336,7 @@ async fn a_configuration_is_served() {
         migration.services.\"ledger.v1.Ledger\".carry = \"iroh\"
     ";
     let variables = [("TEST_GRPC__LISTEN".to_owned(), "127.0.0.1:0".to_owned())];
-    let config = RunnerConfig::parse(page, "TEST", variables).unwrap();
+    let config = ServerConfig::parse(page, "TEST", variables).unwrap();
     let book = Arc::new(Book::default());
     let router = book.router().add(TalkServer::new(Talker::default()));
     let running = config.runner(router).await.unwrap().start().unwrap();
@@ -359,7 +359,10 @@ async fn an_invalid_configuration_reports_its_key() {
     for (page, says) in [
         (
             format!("mode = \"grpc\"\ngrpc.listen = \"{taken}\""),
-            format!("grpc.listen = \"{taken}\": it cannot be bound: "),
+            format!(
+                "grpc.listen: cannot open a TCP socket for gRPC: port {} is in use",
+                taken.port()
+            ),
         ),
         (
             "mode = \"iroh\"\niroh.secret_key_file = \"/nowhere/key\"".to_owned(),
@@ -368,7 +371,7 @@ async fn an_invalid_configuration_reports_its_key() {
         (
             format!("mode = \"iroh\"\niroh.secret_key_file = \"{folder}/Cargo.toml\""),
             format!(
-                "iroh.secret_key_file = \"{folder}/Cargo.toml\": it holds no key; allowed are 64 hexadecimal digits"
+                "iroh.secret_key_file: cannot use the key file {folder}/Cargo.toml: it holds no key; allowed are 64 hexadecimal digits"
             ),
         ),
         (
@@ -395,7 +398,7 @@ async fn an_invalid_configuration_reports_its_key() {
             "migration.services.\"a.B\".carry = \"grpc\": no such service".to_owned(),
         ),
     ] {
-        let config = RunnerConfig::parse(&page, "TEST", []).unwrap();
+        let config = ServerConfig::parse(&page, "TEST", []).unwrap();
         let router = Arc::new(Book::default()).router();
         let error = config.runner(router).await.unwrap_err().to_string();
         assert!(

@@ -13,10 +13,11 @@ use blixard_harness::{
     net::soon,
 };
 use blixard_rpc::{
-    Code, Context, Dispatch, Memory, Metadata, Result, Router, Status,
-    call::{Codec, Request, Response},
-    method::ServiceDescriptor,
+    Code, Context, Dispatch, Memory, Metadata, Result, Router, Status, Terminal,
+    call::{Request, Response},
+    codec::Codec,
     runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer, Transport},
+    schema::ServiceDescriptor,
 };
 use futures_util::future::join_all;
 
@@ -66,6 +67,12 @@ impl Dispatch for Side {
             .with_not_accepted())
     }
 
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Side {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.server.codec(service)
     }

@@ -11,8 +11,8 @@ use blixard_harness::{
     secrets::Secrets,
 };
 use blixard_rpc::{
-    Channel, Memory, Pool, Relay, Router,
-    call::{Certificate, Peer},
+    Channel, Memory, Peer, Pool, Relay, Router,
+    call::Certificate,
     codec::Codec,
     link::{
         DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES, MAX_LANE_QUEUE_BYTES,
@@ -22,15 +22,16 @@ use blixard_rpc::{
     runner::{DualChannel, Prefer},
     testing::conformance::{Connected, Queued, Queues},
     transport::{
-        grpc::{
-            CONNECTION_WINDOW_BYTES, ClientTls, Grpc, GrpcConnector, GrpcPeer, GrpcServer,
-            GrpcService, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES as GRPC_WINDOW_BYTES, ServerTls,
-        },
-        iroh::{IrohConnector, STREAM_WINDOW_BYTES},
+        grpc::{ClientTls, Grpc, GrpcConnector, GrpcPeer, GrpcServer, GrpcService, ServerTls},
+        iroh::IrohConnector,
     },
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
+
+const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 blixard_rpc::conformance!(memory, memory(Codec::Postcard));
 blixard_rpc::conformance!(memory_protobuf, memory(Codec::Protobuf));
@@ -197,7 +198,7 @@ async fn grpc_in_tonic(router: Router) -> Connected {
     let address = listener.local_addr().expect("the listener has an address");
     let everything = axum::Router::new().fallback_service(GrpcService::new(router));
     let server = tonic::transport::Server::builder()
-        .initial_stream_window_size(GRPC_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(1024)
         // By default, h2 closes a connection on which twenty calls are cancelled before the server accepts them. On a
@@ -217,7 +218,7 @@ fn connected(channel: Channel, keep: Box<dyn Any + Send + Sync>) -> Connected {
         channel,
         codec: Codec::Protobuf,
         client: Peer::Unknown,
-        ahead_bytes: GRPC_WINDOW_BYTES as usize + SEND_BUFFER_BYTES,
+        ahead_bytes: STREAM_WINDOW_BYTES as usize + SEND_BUFFER_BYTES,
         queued: Queued::Unknown("h2 does not report the size of its buffers"),
         keep,
     }
@@ -227,7 +228,7 @@ fn connected(channel: Channel, keep: Box<dyn Any + Send + Sync>) -> Connected {
 async fn tonic_channel(server: SocketAddr) -> (tonic::transport::Channel, Peer) {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{server}"))
         .expect("the address is valid")
-        .initial_stream_window_size(GRPC_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let local = Arc::new(OnceLock::new());
     let seen = Arc::clone(&local);

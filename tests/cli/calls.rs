@@ -20,7 +20,7 @@ use crate::{program::Schema, user::User};
 #[tokio::test]
 async fn all_shapes_work_with_all_kinds_of_targets() {
     let (mut user, secrets) = (User::with_server().await, Secrets::new());
-    let server = || GrpcServer::new(user.router()).reflection().unwrap();
+    let server = || GrpcServer::new(user.router().reflection().unwrap());
     let _unix = server().spawn(UnixListener::bind(user.path("socket")).unwrap());
     let tls = ServerTls::mutual(
         secrets.server.certificate(),
@@ -218,7 +218,7 @@ async fn invalid_input_gives_one_line() {
     user.write("broken.proto", "syntax = \"proto3\";\nmessage {");
     #[rustfmt::skip]
     let cases = [
-        (r#"call $TICKET Greet '{"mood": "KIND"}'"#, 2, "field `mood`: unrecognized enum value 'KIND'; expected one of MOOD_UNSPECIFIED, MOOD_KIND"),
+        (r#"call $TICKET Greet '{"mood": "KIND"}'"#, 2, "field `mood`: unrecognized enum value 'KIND' (the nearest is 'MOOD_KIND'); expected one of MOOD_UNSPECIFIED, MOOD_KIND"),
         (r#"call $TICKET Sum '{"value": 1} {"value": "x"}'"#, 2, "request 2: field `value`"),
         ("call $URL Greet '{name: Ada}'", 2, "not valid JSON"),
         ("call $URL Greet '{} {}'", 2, "takes one request"),
@@ -243,8 +243,12 @@ async fn invalid_input_gives_one_line() {
         ("list unix:missing", 3, "is the path right?"),
         ("proxy $TICKET --listen ${URL#http://}", 2, "is in use"),
         ("proxy $URL --listen ${URL#http://}", 2, "to itself"),
-        ("expose $URL --bind $(blixard ticket show $TICKET | awk '/address/ { print $2 }')", 2, "is in use"),
+        ("expose $URL --allow-everyone --bind $(blixard ticket show $TICKET | awk '/address/ { print $2 }')", 2, "is in use"),
         ("expose $TICKET", 2, "blixard proxy"),
+        ("expose $URL --bind 127.0.0.1:0", 2, "pass --allow with"),
+        ("proxy $TICKET --listen 0.0.0.0:0 --all-users", 2, "--allow-everyone"),
+        ("list $(blixard ticket show $TICKET | awk '/^key/ { print $2 }')", 2, "--internet"),
+        ("list $(blixard ticket new $TICKET --relay ${URL/http/https}) --relay-token-file <(echo token)", 2, "--relay-token-for"),
         (r#"call $TICKET Fail '{"code": 5, "message": "a\n\u001b[2J"}'"#, 1, r"NOT_FOUND: a\n\u{1b}[2J"),
         ("call $URL Hang --max-time 2", 1, "DEADLINE_EXCEEDED"),
     ];
@@ -338,8 +342,12 @@ async fn bench_counts_calls_and_errors() {
 
 #[tokio::test]
 async fn unusual_schemas_and_values_lose_nothing() {
-    let user = User::with_server().await;
-    let source = "syntax = 'proto2'; package foreign.v1; import 'google/protobuf/any.proto'; service Probe { rpc Greet(Odd) returns (Odd); }
+    // The schema below reads another message as an `Any`.
+    let mut user = User::new();
+    user.serve(serve(user.router().tolerate_schema_conflicts()))
+        .await;
+    let source = "syntax = 'proto2'; package foreign.v1; import 'google/protobuf/any.proto'; service Probe { rpc Greet(Who) returns (Odd); }
+                  message Who { optional string name = 1; }
                   message Odd { optional string text = 1; optional google.protobuf.Any sign = 5; }";
     user.write("odd.proto", source);
     user.fails(

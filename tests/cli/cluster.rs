@@ -2,8 +2,8 @@
 
 use blixard_harness::tools::installed;
 use blixard_node::{
-    kv::{Kv as _, KvClient, Operation},
-    status::Admin,
+    admin::status::Admin,
+    store::kv::{Kv as _, KvClient, Operation},
 };
 use blixard_rpc::{Code, Context, Status};
 use futures_util::future::join_all;
@@ -129,10 +129,10 @@ async fn the_store_works_on_every_member() {
         assert!(printed.contains(result), "{printed}");
     }
     for (command, result) in [
-        ("node member lead 2", "node 2 is the leader"),
-        ("node member add demo --json 2 -C missing", "already"),
+        ("member lead 2", "node 2 is the leader"),
+        ("member add demo --json 2 -C missing", "already"),
         ("member replace demo 2", "nothing was changed"),
-        ("node member -C demo ls", "leader"),
+        ("member -C demo ls", "leader"),
     ] {
         let printed = user.ok(&format!("blixard {command}")).await;
         assert!(printed.contains(result), "{command}: {printed}");
@@ -156,7 +156,9 @@ async fn the_store_works_on_every_member() {
         code == 3 && table.lines().count() == 3 && errors.contains("node 3"),
         "{code} {table} {errors}"
     );
-    user.ok("blixard member rm 3").await;
+    user.fails("blixard member rm 3", 1, "cannot be listed")
+        .await;
+    user.ok("blixard member rm 3 --force").await;
     assert_eq!(
         user.json("blixard member ls").await["members"]
             .as_array()
@@ -263,21 +265,27 @@ async fn the_commands_in_the_manual_operate_a_machine() {
     user.write("demo/images/spare.raw", [2; 4096]);
     user.ok("blixard image share spare spare.raw -n 1").await;
     assert!(user.ok("blixard image ls").await.contains("spare"));
-    user.ok("blixard image rm spare -n 1").await;
+    user.ok("blixard image rm spare -n 1 --force").await;
     assert!(!user.ok("blixard image ls").await.contains("spare"));
 }
 
 #[tokio::test]
-async fn a_backup_names_all_that_its_machines_need() {
+async fn a_backup_has_or_names_all_that_its_machines_need() {
     if !installed("qemu-system-x86_64") {
         return;
     }
     let (mut user, mut nodes) = cluster(1).await;
     let check = async |arguments: &str, missing: &[&str]| {
-        let backup = format!("rm -f b.tar && blixard node backup demo b.tar {arguments} 2>&1");
+        let backup = format!(
+            "rm -f b.tar && blixard node backup demo b.tar {arguments} --allow-partial 2>&1"
+        );
         let (made, verified) = (
             user.ok(&backup).await,
-            user.ok("blixard node verify b.tar").await,
+            user.ok("blixard node verify b.tar --allow-partial").await,
+        );
+        assert_eq!(
+            user.run("blixard node verify b.tar").await.0 == 0,
+            missing.is_empty()
         );
         assert_eq!(
             verified.contains("complete"),
@@ -311,34 +319,30 @@ async fn a_backup_names_all_that_its_machines_need() {
     ] {
         user.ok(&format!("blixard {command}")).await;
     }
+    check("", &["the snapshots of the machine web"]).await;
+    user.ok("blixard vm stop web --force").await;
+    check("", &[]).await;
+    user.ok("mv b.tar kept.tar && rm demo/1/data/run/*/disk0.qcow2 demo/images/*")
+        .await;
     let files = [
         "kernel nano.elf of the machine db",
         "initrd ram.img",
         "writable disk db.raw",
+        "real disk db.raw",
         "read-only disk cd.raw",
         "kernel nano.elf of the machine web",
-        "base image ",
+        "a lost disk",
     ];
-    check("", &[&files[..], &["not its snapshots"]].concat()).await;
-    user.ok("blixard vm stop web --force").await;
     check("", &files).await;
-    user.ok("mv b.tar kept.tar && rm demo/1/data/run/*/disk0.qcow2")
-        .await;
-    check("", &[&files[..], &["a lost disk"]].concat()).await;
 
-    // The archive and the named files are enough to start the machines.
+    // The archive is enough to start the machines.
     nodes.pop().unwrap().child.kill().await.unwrap();
-    user.ok("blixard node init new 1 && cp demo/images/* new/images")
+    user.ok("blixard node init new 1 && blixard node restore kept.tar new/node-1.toml")
         .await;
-    let said = user
-        .ok("blixard node restore kept.tar new/node-1.toml 2>&1")
-        .await;
-    assert!(files.iter().all(|it| said.contains(it)), "{said}");
     let _node = user
         .start("READY", "blixard node run new/node-1.toml 2>new.log")
         .await;
     user.set("BLIXARD_CLUSTER", "new");
-    user.ok("blixard image share base base.raw").await;
     for name in ["db", "web"] {
         user.ok(&format!(
             "blixard vm start {name} && blixard vm stop {name} --force"
@@ -358,7 +362,7 @@ async fn the_omissions_of_a_released_backup_are_named() {
         include_bytes!("../stored/format-1/node/backup.tar.zst"),
     );
     let said = user
-        .ok("zstd -qd b.tar.zst && blixard node verify b.tar")
+        .ok("zstd -qd b.tar.zst && blixard node verify b.tar --allow-partial")
         .await;
     assert!(
         said.contains("the kernel nano.elf of the machine web"),

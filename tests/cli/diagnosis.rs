@@ -202,7 +202,7 @@ async fn relays_are_used_and_checked() {
     let _expose = user
         .start(
             "EXPOSED",
-            "blixard expose $URL --bind 127.0.0.1:0 --relay $RELAY",
+            "blixard expose $URL --bind 127.0.0.1:0 --relay $RELAY --allow-everyone",
         )
         .await;
     user.ok("blixard target add far $(blixard ticket new $EXPOSED --relay $RELAY)")

@@ -94,8 +94,8 @@ async fn files_of_windows_editors_are_read() {
     let files = [
         (TARGETS, format!("[demo]\ntarget = '{}'\n", user.ok("echo $URL").await)),
         ("request.json", "{\n\"name\": \"Zoë\"}\n".into()),
-        ("api/text.proto", "syntax = 'proto3';\nmessage Text { string name = 1; }".into()),
-        ("api/probe.proto", "syntax = 'proto3';\npackage foreign.v1; import 'api/text.proto'; service Probe { rpc Greet(Text) returns (Text); }".into()),
+        ("api/text.proto", "syntax = 'proto3';\nmessage Who { string name = 1; } message Text { string text = 1; }".into()),
+        ("api/probe.proto", "syntax = 'proto3';\npackage foreign.v1; import 'api/text.proto'; service Probe { rpc Greet(Who) returns (Text); }".into()),
     ];
     for is_utf16 in [false, true] {
         for (name, text) in &files {
@@ -110,7 +110,7 @@ async fn files_of_windows_editors_are_read() {
             );
         }
         let response = user.ok("blixard call demo Greet @request.json --proto api/probe.proto --proto api/text.proto").await;
-        assert_eq!(response, r#"{"name":"Hello, Zoë!"}"#);
+        assert_eq!(response, r#"{"text":"Hello, Zoë!"}"#);
     }
 }
 
@@ -122,7 +122,11 @@ async fn every_command_has_a_man_page_and_an_example() {
     for command in pages
         .lines()
         .map(|page| page.trim_end_matches(".1").replace('-', " "))
-        .map(|command| command.replace("replace authority", "replace-authority"))
+        .map(|command| {
+            command
+                .replace("replace authority", "replace-authority")
+                .replace("stop guests", "stop-guests")
+        })
     {
         let help = user.ok(&format!("{command} --help")).await;
         assert!(help.contains(&format!("Examples:\n  {command}")), "{help}");

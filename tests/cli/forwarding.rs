@@ -92,7 +92,7 @@ async fn servers_of_other_languages_are_reached_over_iroh() {
         let (_expose, ticket) = user
             .start(
                 "TICKET",
-                &format!("blixard expose http://{address} --bind 127.0.0.1:0"),
+                &format!("blixard expose http://{address} --bind 127.0.0.1:0 --allow-everyone"),
             )
             .await;
         server_checks::run(&ticket, language).await;
@@ -164,7 +164,7 @@ async fn only_paths_of_methods_are_forwarded() {
         .start(
             "TICKET",
             &format!(
-                "blixard expose http://{} --bind 127.0.0.1:0",
+                "blixard expose http://{} --bind 127.0.0.1:0 --allow-everyone",
                 stock::start()
             ),
         )
@@ -194,7 +194,10 @@ async fn calls_resume_after_each_process_was_killed() {
     // The first process stands in for a gRPC server. Each port is free at the first start, and the same at the second.
     let chain = [
         ("SERVER", "blixard proxy $URL --listen 0${SERVER##*:}"),
-        ("EXPOSED", "blixard expose $SERVER --key-file expose.key"),
+        (
+            "EXPOSED",
+            "blixard expose $SERVER --key-file expose.key --allow-everyone",
+        ),
         ("PROXY", "blixard proxy $EXPOSED --listen 0${PROXY##*:}"),
     ];
     let mut first = Vec::new();
@@ -235,9 +238,7 @@ async fn json_works_once_a_late_server_has_started() {
         )
     };
     assert_eq!(user.ok(&curl("Greet", "json")).await, "503");
-    let _server = GrpcServer::new(user.router())
-        .reflection()
-        .unwrap()
+    let _server = GrpcServer::new(user.router().reflection().unwrap())
         .spawn(UnixListener::bind(user.path("socket")).unwrap());
     user.ok(&format!(
         "until [ $({}) = 200 ]; do sleep 0.1; done",
@@ -247,4 +248,71 @@ async fn json_works_once_a_late_server_has_started() {
     assert_eq!(user.ok(&curl("Count", "proto")).await, "415");
     let get = curl("Nothing'?encoding=json&message=%7B%7D'", "json") + " -X GET";
     assert_eq!(user.ok(&get).await, "404");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_proxy_serves_only_its_owner() {
+    if !installed("curl") || !installed("setpriv") {
+        return;
+    }
+    if !rustix::process::geteuid().is_root() {
+        return blixard_harness::tools::skip("only root can act as another user");
+    }
+    let mut user = User::with_server().await;
+    let greet = "curl -s -H content-type:application/json -d {}";
+    let other = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+    for (flag, admits_others) in [("", false), ("--all-users", true)] {
+        let line = format!("blixard proxy $TICKET --listen 0 {flag} 2>log");
+        let (_proxy, url) = user.start("PROXY", &line).await;
+        // The second client has a socket of IPv6.
+        for url in [url.clone(), url.replace("127.0.0.1", "[::ffff:127.0.0.1]")] {
+            let greet = format!("{greet} -g {url}/foreign.v1.Probe/Greet");
+            assert!(user.ok(&greet).await.contains("Hello"));
+            let (_, answer, _) = user.run(&format!("{other} {greet}")).await;
+            assert_eq!(answer.contains("Hello"), admits_others, "{answer}");
+        }
+        assert_eq!(
+            user.ok("cat log").await.contains("--all-users"),
+            !admits_others
+        );
+    }
+}
+
+#[tokio::test]
+async fn pages_cannot_borrow_the_owner_of_the_proxy() {
+    if !installed("curl") {
+        return;
+    }
+    let mut user = User::with_server().await;
+    let _proxy = user
+        .start("PROXY", "blixard proxy $TICKET --listen 0")
+        .await;
+    // A page whose name now resolves to loopback has its own origin as the host.
+    let page = "-H host:page.example -H origin:http://page.example";
+    for kind in [
+        "application/json",
+        "application/grpc-web",
+        "application/grpc",
+        "text/plain",
+    ] {
+        let line = format!(
+            "curl -so /dev/null -w %{{http_code}} {page} -H content-type:{kind} -d {{}} $PROXY/foreign.v1.Probe/Greet"
+        );
+        assert_ne!(user.run(&line).await.1, "200", "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn the_proxy_listens_on_a_private_socket() {
+    let mut user = User::with_server().await;
+    let line = "blixard proxy $TICKET --listen unix:proxy.sock";
+    let (proxy, _) = user.start("PROXY", line).await;
+    assert_eq!(user.ok("stat -c %a proxy.sock").await, "600");
+    assert!(
+        user.ok("blixard call $PROXY Greet {}")
+            .await
+            .contains("Hello")
+    );
+    assert_eq!(proxy.signal(Signal::TERM).await, Some(0));
 }

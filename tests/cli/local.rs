@@ -52,7 +52,7 @@ async fn commands_take_local_sockets_and_children() {
         let _expose = user
             .start(
                 "EXPOSED",
-                &format!("blixard expose {target} --bind 127.0.0.1:0"),
+                &format!("blixard expose {target} --bind 127.0.0.1:0 --allow-everyone"),
             )
             .await;
         for target in [target, "$PROXY", "$EXPOSED"] {
@@ -80,6 +80,13 @@ async fn commands_take_local_sockets_and_children() {
     user.ok(&format!(
         "blixard call --exec 'sh saves.sh' {GREET} && test -e saved.txt"
     ))
+    .await;
+    user.write("fails.sh", "python3 'a bridge.py'; exit 7");
+    user.fails(
+        &format!("blixard call --exec 'sh fails.sh' {GREET} >/dev/null"),
+        1,
+        "7",
+    )
     .await;
     user.fails("blixard list --exec 'echo Welcome'", 3, "Welcome")
         .await;
@@ -122,6 +129,7 @@ async fn offers_are_refused() {
     for connecting in [
         connect("local:./app.sock"),
         connect("local:./a.sock, local:./b.sock"),
+        connect("http://127.0.0.1:1"),
         connect("guest").stream(tokio::io::empty()),
         connect("worker").child(Command::new("true")),
     ] {

@@ -27,6 +27,7 @@ mod server_checks;
 #[path = "../foreign/service.rs"]
 mod service;
 mod stock;
+mod tickets;
 mod tunnel;
 mod tutorial;
 mod user;

@@ -12,10 +12,7 @@ use clap::error::{ContextKind, ErrorKind};
 fn every_quoted_command_can_be_parsed() {
     let (mut count, mut wrong) = (0, Vec::new());
     visit(root(), &mut |path| {
-        let mut text = fs::read_to_string(path).unwrap();
-        if path.starts_with(root().join("node")) {
-            text = text.replace("{program}", "node");
-        }
+        let text = fs::read_to_string(path).unwrap();
         for (command, result) in check(&text, path.extension().unwrap() == "md") {
             count += 1;
             if let Err(error) = result {

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr};
 
-use blixard_rpc::method::file_descriptor_set;
+use blixard_rpc::schema::file_descriptor_set;
 use futures_util::{TryStreamExt as _, stream};
 use tonic::{
     Request, Response, Status, Streaming,

@@ -20,7 +20,8 @@ def start(*command):
 
 def compare(port, use):
     address = f"127.0.0.1:{port}"
-    ticket = start("blixard", "expose", f"http://{address}", "--bind", "127.0.0.1:0").readline()
+    flags = "--bind", "127.0.0.1:0", "--allow-everyone"
+    ticket = start("blixard", "expose", f"http://{address}", *flags).readline()
     proxy = start("blixard", "proxy", ticket.strip(), "--listen", "0").readline()
     direct, forwarded = use(address), use(proxy.strip().removeprefix("http://"))
     assert direct == forwarded, f"{direct!r:.300} became {forwarded!r:.300}"

@@ -32,7 +32,6 @@ impl User {
     pub(crate) fn new() -> Self {
         let reporter = Reporter::new();
         reporter.set_serving("foreign.v1.Probe");
-        // The folder of the program also contains the example `node`, which would hide Node.js.
         let home = Folder::new("cli");
         fs::create_dir(home.path().join(".bin")).unwrap();
         symlink(programs().join("blixard"), home.path().join(".bin/blixard")).unwrap();

@@ -1,5 +1,6 @@
 //! Schemas are compared through `proxy` and `expose`, and `inspect` shows the conflicts.
 
+use blixard_harness::tools;
 use blixard_rpc::{Code, Result, connect, iroh_service, middleware::Caller, serve};
 
 use crate::user::User;
@@ -28,7 +29,10 @@ async fn a_conflict_is_refused_through_a_tunnel_and_inspected() {
     user.serve(serve(NewServer::new(())).inspect(|_: &Caller<'_>| Ok(())))
         .await;
     let _expose = user
-        .start("EXPOSED", "blixard expose $URL --bind 127.0.0.1:0")
+        .start(
+            "EXPOSED",
+            "blixard expose $URL --bind 127.0.0.1:0 --allow-everyone",
+        )
         .await;
     let (_proxy, url) = user
         .start("PROXY", "blixard proxy $EXPOSED --listen 0")
@@ -50,4 +54,47 @@ async fn a_conflict_is_refused_through_a_tunnel_and_inspected() {
         shown.contains("schema conflict refused for /Bank/Pay"),
         "{shown}"
     );
+}
+
+#[tokio::test]
+async fn the_schema_of_files_is_compared() {
+    let mut user = User::new();
+    user.serve(serve(NewServer::new(()))).await;
+    user.write(
+        "old.proto",
+        "syntax = 'proto3';
+         service Bank { rpc Balance(Account) returns (Sum); rpc Pay(Payment) returns (Sum); }
+         message Account { uint32 account = 1; }
+         message Sum { uint64 value = 1; }
+         message Payment { uint32 from = 1; uint32 to = 2; }",
+    );
+    let conflict = "`Payment.to: uint32 = 2`";
+    for target in ["$TICKET", "$URL"] {
+        let call = format!("blixard call {target} --proto old.proto");
+        assert_eq!(
+            user.ok(&format!("{call} Balance {{}}")).await,
+            r#"{"value":"1"}"#
+        );
+        user.fails(&format!("{call} Pay {{}}"), 1, conflict).await;
+        let bench = format!("blixard bench {target} --proto old.proto -n 20");
+        user.ok(&format!("{bench} Balance")).await;
+        assert_eq!(user.run(&format!("{bench} Pay")).await.0, 1);
+    }
+
+    if !tools::installed("curl") {
+        return;
+    }
+    let proxy = "blixard proxy $TICKET --proto old.proto --listen 0";
+    let _proxy = user.start("PROXY", proxy).await;
+    for (method, json, says) in [
+        ("Balance", "{}", r#"{"value":"1"}"#),
+        ("Balance", r#"{"acount": 1}"#, "the nearest is 'account'"),
+        ("Pay", "{}", conflict),
+    ] {
+        let curl = "curl -s --noproxy '*' -H content-type:application/json";
+        let answer = user
+            .ok(&format!("{curl} -d '{json}' $PROXY/Bank/{method}"))
+            .await;
+        assert!(answer.contains(says), "{answer}");
+    }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use blixard_harness::tools::{find, root};
-use blixard_rpc::method::{ServiceDescriptor, file_descriptor_set};
+use blixard_rpc::schema::{ServiceDescriptor, file_descriptor_set};
 use prost::Message as _;
 
 use super::named::StockService;

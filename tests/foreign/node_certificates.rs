@@ -6,12 +6,12 @@ use blixard_harness::{
     folder::Folder,
     tools::{find, root},
 };
+use blixard_node::layout::Layout;
 use blixard_node::{
-    authority::{Authority, CLIENT_VALIDITY},
-    init,
+    admin::init,
+    certificates::authority::{Authority, CLIENT_VALIDITY},
     node::Node,
 };
-use blixard_raft_cluster::layout::Layout;
 use blixard_services::auth::Peers;
 use rcgen::{KeyPair, PublicKeyData as _};
 

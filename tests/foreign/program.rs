@@ -11,7 +11,7 @@ use std::{
 use blixard_harness::tools::{find, root};
 use blixard_rpc::{
     Router,
-    method::{ServiceDescriptor, file_descriptor_set},
+    schema::{ServiceDescriptor, file_descriptor_set},
     transport::grpc::{GrpcHandle, GrpcServer, Origins},
 };
 use blixard_services::health::{HealthService, Reporter};
@@ -77,7 +77,7 @@ impl Server {
         let reporter = Reporter::new();
         reporter.set_serving(ProbeService::descriptor().name);
         let router: Router = ProbeHandler::default().router().add(reporter.server());
-        let server = GrpcServer::new(router).reflection().unwrap();
+        let server = GrpcServer::new(router.reflection().unwrap());
         let handle = server
             .web(origins)
             .connect_protocol()

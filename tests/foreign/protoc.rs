@@ -5,7 +5,7 @@
 use std::{collections::HashMap, fs, process::Command, time::Duration};
 
 use blixard_harness::{folder::Folder, tools};
-use blixard_rpc::{Json, Postcard, Result, iroh_service, message};
+use blixard_rpc::{Json, Result, iroh_service, message};
 use blixard_rpc_schema::Golden;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
@@ -43,7 +43,6 @@ trait Awkward {
     #[doc = "Control characters: \0 \u{1} */"]
     async fn titles(&self, request: stream) -> Result<Titles>;
     async fn choose(&self, all: Vec<Choice>) -> Result<HashMap<u32, Json<u8>>>;
-    async fn compact(&self, value: Postcard<u8>) -> Result<()>;
 }
 
 #[test]

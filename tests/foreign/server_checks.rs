@@ -46,13 +46,13 @@ async fn shapes(probe: &ProbeClient, language: &str) {
 
     // Each word is returned before the next word is sent. The call starts without a message, and many servers send no headers before their
     // first message.
-    let (sender, words) = Streaming::channel(1);
+    let (sender, words) = Streaming::strict_channel(1);
     let mut responses = soon(probe.talk(words)).await.unwrap();
     for word in ["one", "two", "drei 🐻"] {
         sender.send(word.to_owned()).await.unwrap();
         assert_eq!(soon(responses.next()).await.unwrap().unwrap(), word);
     }
-    drop(sender);
+    sender.finish();
     assert!(soon(responses.next()).await.is_none());
 }
 

@@ -192,7 +192,7 @@ impl Probe for ProbeHandler {
 
     async fn drip(&self, name: String) -> Result<Streaming<u32>> {
         let cancellation = ReportCancellation(self.cancellation(&name));
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             let _guard = cancellation;
             // An error means that the client has cancelled the call already.

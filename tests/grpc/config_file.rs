@@ -1,6 +1,6 @@
 //! Settings of the gRPC server in a configuration file.
 
-use blixard_rpc::{Router, runner::RunnerConfig};
+use blixard_rpc::{Router, runner::ServerConfig};
 use http::Request;
 
 use crate::support::{
@@ -21,7 +21,7 @@ async fn every_grpc_setting_of_the_file_takes_effect() {
         max_message_bytes = 100_000
         max_connections = 2
     ";
-    let config = RunnerConfig::parse(page, "TEST", []).unwrap();
+    let config = ServerConfig::parse(page, "TEST", []).unwrap();
     let router = Router::new().add(TargetServer::new(Handlers::default()));
     let runner = config.runner(router.clone()).await.unwrap();
     let running = runner.start().unwrap();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use blixard_harness::net::soon;
 use blixard_rpc::{
     CallOptions, Code, Priority, Result, Router, Streaming, iroh_service,
-    link::LivenessConfig,
     transport::iroh::{
-        ALPN, Endpoint, IrohConnection, IrohConnector, IrohServer, SecretKey, presets,
+        ALPN, Endpoint, IrohConnection, IrohConnector, IrohServer, LivenessConfig, SecretKey,
+        presets,
     },
 };
 use bytes::Bytes;
@@ -40,7 +40,7 @@ impl Work for Worker {
         Ok(time)
     }
     async fn ticks(&self, each_ms: u64) -> Result<Streaming<u64>> {
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             for tick in 0..5 {
                 tokio::time::sleep(Duration::from_millis(each_ms)).await;
@@ -48,6 +48,7 @@ impl Work for Worker {
                     return;
                 }
             }
+            sender.finish();
         });
         Ok(stream)
     }
@@ -101,7 +102,7 @@ struct Setup {
 }
 
 async fn setup() -> Setup {
-    let server = IrohServer::new(Router::new().add(WorkServer::new(Worker)));
+    let server = IrohServer::new(Router::new().add(WorkServer::new(Worker)).allow_everyone());
     let router = IrohRouter::builder(plain_endpoint().await)
         .accept(ALPN, server.clone())
         .accept(OTHER, Other)
@@ -148,7 +149,8 @@ async fn calls_and_another_protocol_share_an_endpoint() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spawned_server_accepts_another_protocol_on_its_endpoint() {
-    let server = IrohServer::new(Router::new().add(WorkServer::new(Worker))).beside(OTHER, Other);
+    let server = IrohServer::new(Router::new().add(WorkServer::new(Worker)).allow_everyone())
+        .beside(OTHER, Other);
     let server = server.spawn(plain_endpoint().await);
     let dialler = plain_endpoint().await;
     let address = server.endpoint().addr();

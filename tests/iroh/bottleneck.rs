@@ -13,13 +13,14 @@ use blixard_rpc::{
     Result, Router, Streaming, iroh_service,
     link::MAX_LANES,
     transport::iroh::{
-        EndpointAddr, IrohConnection, IrohConnector, IrohServer, LivenessConfig, SEND_WINDOW_BYTES,
-        ServerHandle,
+        EndpointAddr, IrohConnection, IrohConnector, IrohServer, LivenessConfig, ServerHandle,
     },
 };
 use bytes::Bytes;
 use iroh::{TransportAddr, endpoint::QuicTransportConfig};
 use tokio::{sync::watch, task::JoinSet};
+
+const SEND_WINDOW_BYTES: u64 = 64 << 20;
 
 #[iroh_service(package = "bottleneck.v1")]
 trait Node {
@@ -71,7 +72,7 @@ impl Bed {
             return None;
         };
         let router = Router::new().add(NodeServer::new(MyNode));
-        let server = IrohServer::new(router).spawn(server);
+        let server = IrohServer::new(router.allow_everyone()).spawn(server);
         let peer = server.endpoint().addr();
         let inside = *peer.ip_addrs().next().unwrap();
         let bottleneck = UdpRelay::before(inside).await.unwrap();
@@ -206,7 +207,8 @@ async fn calls_are_spread_over_lanes_while_packets_are_lost() {
 async fn frames_larger_than_the_send_window_arrive() {
     let tiny = || QuicTransportConfig::builder().send_window(10).build();
     let (inside, outside) = tokio::join!(endpoint_with(tiny()), endpoint_with(tiny()));
-    let server = IrohServer::new(Router::new().add(NodeServer::new(MyNode))).spawn(inside);
+    let server =
+        IrohServer::new(Router::new().add(NodeServer::new(MyNode)).allow_everyone()).spawn(inside);
     let connector = IrohConnector::new(outside);
     let client = NodeClient::new(soon(connector.dial(server.peer())).await.unwrap());
     let data = Bytes::from(vec![7; 100]);

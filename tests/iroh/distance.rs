@@ -32,7 +32,15 @@ async fn a_peer_is_dialled_after_a_far_connection_to_it() {
         let connector = network
             .into_iter()
             .fold(IrohConnector::new(endpoint), IrohConnector::network);
-        let connection = connector.dial(address.clone()).await.unwrap();
+        let connection = connector
+            .dial(
+                server
+                    .ticket()
+                    .parse::<blixard_rpc::transport::iroh::IrohPeer>()
+                    .unwrap(),
+            )
+            .await
+            .unwrap();
         soon(connection.hello()).await.unwrap();
     }
 }

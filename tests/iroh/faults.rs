@@ -95,7 +95,7 @@ impl InFlight {
 }
 
 fn server_with(config: AcceptConfig) -> IrohServer {
-    IrohServer::with_config(router(), config)
+    IrohServer::with_config(router().allow_everyone(), config)
 }
 
 /// Checks that a call fails because the server refuses the connection.
@@ -354,7 +354,7 @@ impl Drop for ServerProcess {
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_server_is_noticed_after_the_configured_time() {
-    use blixard_rpc::{Connect, link::LivenessConfig};
+    use blixard_rpc::{Connect, transport::iroh::LivenessConfig};
 
     let (other, peer) = ServerProcess::server();
     let connector = IrohConnector::new(endpoint().await).liveness(LivenessConfig {

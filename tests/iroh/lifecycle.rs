@@ -14,13 +14,11 @@ use std::{
 
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
-    CallOptions, Code, Dispatch, Layer, Result, Router, Status, Streaming, block_on,
+    CallOptions, Code, Dispatch, Layer, Priority, Result, Router, Status, Streaming, block_on,
     call::{Request, Response},
     codec::Codec,
     iroh_service,
-    link::Limits,
-    method::{MethodDescriptor, Priority, ServiceDescriptor},
-    transport::iroh::{AcceptConfig, IrohConnection, IrohServer, ServerHandle},
+    transport::iroh::{AcceptConfig, IrohConnection, IrohServer, Limits, ServerHandle},
 };
 use bytes::Bytes;
 use futures_util::poll;
@@ -115,7 +113,7 @@ impl Work for Handlers {
 
     async fn give(&self, number: u64, items: u64) -> Result<Streaming<u64>> {
         let running = self.0.begin(number);
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             let _ = sender.send(0).await;
             tokio::select! {
@@ -127,6 +125,7 @@ impl Work for Handlers {
                     return;
                 }
             }
+            sender.finish();
         });
         Ok(stream)
     }
@@ -542,12 +541,8 @@ impl<D: Dispatch> Dispatch for RecordCodecs<D> {
         self.0.dispatch(request).await
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.0)
     }
 }
 
@@ -587,7 +582,8 @@ async fn a_small_limit_of_calls_holds_and_refuses_no_call() {
         },
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(worker.router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(worker.router().allow_everyone(), config).spawn(endpoint().await);
     let connection = dial(&server).await;
     connection.hello().await.unwrap();
     let client = WorkClient::new(connection);

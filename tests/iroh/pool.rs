@@ -1,6 +1,7 @@
 //! The pool over iroh: one connection for each peer, which is dialled when needed, and dialled again after a loss, even
 //! if the server has a new version.
 
+use blixard_rpc::Terminal as _;
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},
@@ -8,7 +9,7 @@ use std::{
 
 use blixard_harness::net::{endpoint, serve, soon};
 use blixard_rpc::{
-    Channel, Code, Dispatch, Layer, Pool, PooledChannel, Result, Router,
+    Channel, Code, Layer, Pool, PooledChannel, Result, Router,
     codec::Codec,
     iroh_service,
     middleware::Retry,
@@ -85,7 +86,7 @@ async fn serve_at(key: &SecretKey, address: SocketAddr, router: Router) -> Serve
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     };
-    IrohServer::new(router).spawn(endpoint)
+    IrohServer::new(router.allow_everyone()).spawn(endpoint)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -81,13 +81,13 @@ async fn every_shape_between_two_processes() {
     assert_eq!(numbers, (0..1000).collect::<Vec<_>>());
     let sum = soon(client.sum(Streaming::from_iter(numbers))).await;
     assert_eq!(sum.unwrap(), 499_500);
-    let (sender, lines) = Streaming::channel(1);
+    let (sender, lines) = Streaming::strict_channel(1);
     let mut back = soon(client.chat(lines)).await.unwrap();
     for line in ["over", "and", "out"] {
         sender.send(line.to_owned()).await.unwrap();
         assert_eq!(soon(back.next()).await.unwrap().unwrap(), line);
     }
-    drop(sender);
+    sender.finish();
     assert!(soon(back.next()).await.is_none());
     client.note("noted".into()).await;
     soon(async { while client.noted().await.unwrap() != "noted" {} }).await;
@@ -101,7 +101,7 @@ async fn a_killed_server_is_detected_and_dialled_again() {
     let port = peer.address().ip_addrs().next().unwrap().port();
     let pool = Pool::new(IrohConnector::new(endpoint().await));
     let client = TalkClient::new(Channel::new(pool.channel(peer.clone())));
-    let (_sender, lines) = Streaming::channel(1);
+    let (_sender, lines) = Streaming::strict_channel(1);
     let mut stream = soon(client.chat(lines)).await.unwrap();
     let kill = async {
         // The answer to this call proves that the earlier calls have reached the server.
@@ -141,7 +141,7 @@ async fn a_killed_server_is_detected_and_dialled_again() {
 async fn the_calls_of_a_killed_client_end() {
     let talker = Talker::default();
     let hanging = Arc::clone(&talker.hanging);
-    let server = IrohServer::new(talker.router()).spawn(endpoint().await);
+    let server = IrohServer::new(talker.router().allow_everyone()).spawn(endpoint().await);
     let mut other = PeerProcess::run(&["hang", &server.peer().ticket()]);
     soon(hanging.began.notified()).await;
     assert_eq!(server.server().connections(), 1);

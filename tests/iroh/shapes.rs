@@ -88,8 +88,8 @@ async fn endpoint() -> Endpoint {
 }
 
 async fn pair() -> (ServerHandle, IrohConnection) {
-    let server =
-        IrohServer::new(Router::new().add(EchoServer::new(Server))).spawn(endpoint().await);
+    let server = IrohServer::new(Router::new().add(EchoServer::new(Server)).allow_everyone())
+        .spawn(endpoint().await);
     let connection = IrohConnector::new(endpoint().await)
         .dial(server.endpoint().addr())
         .await
@@ -117,13 +117,13 @@ async fn every_shape() {
         assert_eq!(items[999], "x999");
         let names = Streaming::from_iter((0..500).map(|n| n.to_string()));
         assert_eq!(client.count(names).await.unwrap(), 500);
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         let mut back = client.chat(stream).await.unwrap();
         for n in 0..50 {
             sender.send(format!("m{n}")).await.unwrap();
             assert_eq!(back.next().await.unwrap().unwrap(), format!("m{n}"));
         }
-        drop(sender);
+        sender.finish();
         assert!(back.next().await.is_none());
         assert_eq!(client.boom().await.unwrap_err().code(), Code::Unknown);
         connection.hello().await.unwrap();

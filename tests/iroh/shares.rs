@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 
+use blixard_rpc::Terminal as _;
 use std::{
     collections::BTreeMap,
     pin::Pin,
@@ -13,7 +14,7 @@ use std::{
 use blixard_harness::net::{endpoint, endpoint_of, soon};
 use blixard_rpc::{
     Code, Dispatch, Result, Router, Streaming,
-    call::{Body, BodyStream, Request},
+    call::{Amount, Body, BodyStream, Part, Request},
     iroh_service,
     transport::iroh::{
         AcceptConfig, IrohConnection, IrohConnector, IrohServer, SecretKey, ServerHandle,
@@ -34,6 +35,15 @@ trait Desk {
     async fn upload(&self, content: Bytes) -> Result<u64>;
     /// Returns items of 1 MiB.
     async fn download(&self, items: u32) -> Result<Streaming<Bytes>>;
+    /// Only an admin may call this method.
+    #[rpc(priority = "critical")]
+    async fn stop(&self) -> Result<()> {
+        Ok(())
+    }
+    #[rpc(priority = "critical")]
+    async fn ping(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 struct Quiet;
@@ -72,7 +82,7 @@ impl Fixture {
         let viewers: Vec<_> = (0..viewers).map(|_| SecretKey::generate()).collect();
         let others = BTreeMap::from(["operator", "node"].map(|name| (name, SecretKey::generate())));
         let method = |name: &str| format!("/shares.v1.Desk/{name}");
-        let policy = ["Ask", "Wait", "Upload", "Download"]
+        let policy = ["Ask", "Wait", "Upload", "Download", "Ping"]
             .into_iter()
             .fold(Policy::new(), |policy, name| {
                 policy.needs(method(name), Role::Viewer)
@@ -86,10 +96,14 @@ impl Fixture {
             max_connections_per_peer: 4,
             ..AcceptConfig::default()
         };
-        let server = IrohServer::with_config(router, config)
+        let unlimited = IrohServer::with_config(router.allow_everyone(), config);
+        // The setters also apply to a server that has clones.
+        let server = unlimited
+            .clone()
             .max_calls(max_calls)
             .max_inbound_bytes(2 * ITEM_BYTES)
             .max_unread_bytes(2 * ITEM_BYTES);
+        drop(unlimited);
         Self {
             server: server.spawn(endpoint().await),
             access,
@@ -194,6 +208,44 @@ async fn calls_that_wait_leave_room_for_operators_and_nodes() {
     it.serves_operators_and_nodes().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_callers_that_may_call_a_critical_method_get_its_reserve() {
+    let fixture = Fixture::new(1, 1000, 2).await;
+    let client = DeskClient::new(fixture.dial(&fixture.viewers[0]).await.unwrap());
+    let mut calls = JoinSet::new();
+    for client in [client.clone(), client.clone()] {
+        calls.spawn(async move { client.wait("hello".into()).await });
+    }
+    refused(&mut calls, 1, "`IrohServer::max_calls`").await;
+    soon(client.ping()).await.unwrap();
+    let status = soon(client.stop()).await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_connection_of_a_former_operator_drains() {
+    let fixture = Fixture::new(0, MAX_CONNECTIONS, 1000).await;
+    let key = fixture.others["operator"].clone();
+    let connection = fixture.dial(&key).await.unwrap();
+    let client = DeskClient::new(connection.clone());
+    let mut items = soon(client.download(1)).await.unwrap();
+    fixture
+        .access
+        .replace(peers(std::slice::from_ref(&key), &BTreeMap::new()));
+    soon(async {
+        while client.ask("hello".into()).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
+    // The call in flight completes, and a new connection has the limits of a viewer.
+    soon(items.next()).await.unwrap().unwrap();
+    assert!(soon(items.next()).await.is_none());
+    soon(connection.link().connection().closed()).await;
+    let client = DeskClient::new(fixture.dial(&key).await.unwrap());
+    soon(client.ask("hello".into())).await.unwrap();
+}
+
 /// Waits until this number of calls was refused because of a limit.
 async fn refused<T: 'static>(calls: &mut JoinSet<Result<T>>, count: usize, limit: &str) {
     for _ in 0..count {
@@ -209,10 +261,11 @@ async fn refused<T: 'static>(calls: &mut JoinSet<Result<T>>, count: usize, limit
 struct Unfinished(Option<Bytes>);
 
 impl BodyStream for Unfinished {
-    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(mut self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         self.0
             .take()
             .map_or(Poll::Pending, |it| Poll::Ready(Some(Ok(it))))
+            .map(Part::of)
     }
 }
 

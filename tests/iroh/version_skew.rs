@@ -16,11 +16,11 @@ use std::{
 
 use blixard_harness::net::{dial, endpoint, endpoint_of, serve, soon};
 use blixard_rpc::{
-    Channel, Code, Connect, Dispatch, Pool, Result, Router, Status, Streaming,
+    Channel, Code, Connect, Dispatch, Pool, PoolConfig, Result, Router, Status, Streaming,
+    Terminal,
     call::{Request, Response},
     codec::Codec,
-    method::ServiceDescriptor,
-    pool::PoolConfig,
+    schema::ServiceDescriptor,
     transport::iroh::{IrohConnection, IrohConnector, IrohPeer, IrohServer, SecretKey},
 };
 
@@ -86,6 +86,8 @@ mod v2 {
         pub(crate) name: String,
         pub(crate) state: State,
         pub(crate) seen: Vec<State>,
+        #[empty_if_missing]
+        #[ignorable]
         pub(crate) labels: HashMap<String, String>,
     }
 
@@ -157,8 +159,8 @@ fn new_router() -> Router {
 /// Returns the codecs in which the old and the new version call through this channel.
 fn codecs(channel: &impl Dispatch) -> (Codec, Codec) {
     (
-        channel.codec(v1::MachinesService::descriptor()),
-        channel.codec(v2::MachinesService::descriptor()),
+        channel.terminal().codec(v1::MachinesService::descriptor()),
+        channel.terminal().codec(v2::MachinesService::descriptor()),
     )
 }
 
@@ -324,7 +326,9 @@ impl Connect for Redial {
 #[tokio::test]
 async fn a_server_is_replaced_by_one_of_another_version() {
     let key = SecretKey::generate();
-    let serve = async |router| IrohServer::new(router).spawn(endpoint_of(key.clone()).await);
+    let serve = async |router: Router| {
+        IrohServer::new(router.allow_everyone()).spawn(endpoint_of(key.clone()).await)
+    };
     let mut server = serve(old_router()).await;
     let redial = Redial {
         connector: IrohConnector::new(endpoint().await),
@@ -368,6 +372,12 @@ impl Dispatch for Stale {
         self.0.dispatch(request).await
     }
 
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Stale {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         if self.1.swap(true, Ordering::Relaxed) {
             self.0.codec(service)

@@ -3,6 +3,7 @@
 use std::{
     io::{pipe, read_to_string},
     process::Command,
+    time::Duration,
 };
 
 use blixard_rpc::{Code, ConnectClient as _, Result};
@@ -55,8 +56,10 @@ async fn even_a_child_that_hangs_ends_with_its_killed_parent() {
 }
 
 #[tokio::test]
-async fn calls_end_with_their_child_and_the_next_call_starts_another() {
-    let client = worker(peer(&["stdio"])).await.unwrap();
+async fn calls_end_with_their_child_and_the_next_call_may_start_another() {
+    let client = soon(WorkerClient::connect("worker").restarting_child(peer(&["stdio"])))
+        .await
+        .unwrap();
     let mut items = client.watch().await.unwrap();
     let first = items.next().await.unwrap().unwrap();
     fails(
@@ -70,6 +73,51 @@ async fn calls_end_with_their_child_and_the_next_call_starts_another() {
         "the program has",
     );
     assert_ne!(client.process().await.unwrap(), first);
+}
+
+#[tokio::test]
+async fn a_child_is_not_replaced_without_consent() {
+    let client = worker(peer(&["stdio"])).await.unwrap();
+    soon(client.exit(42)).await.unwrap_err();
+    fails(
+        soon(client.process()).await,
+        Code::Unavailable,
+        "`restarting_child`",
+    );
+    fails(soon(client.close()).await, Code::Unknown, "42");
+}
+
+#[tokio::test]
+async fn close_reports_how_the_child_has_ended() {
+    for (step, says) in [("fail", "has ended"), ("hang", "was killed")] {
+        let (command, _log) = logged(&["stdio", step]);
+        fails(
+            soon(worker(command).await.unwrap().close()).await,
+            Code::Unknown,
+            says,
+        );
+    }
+    let never_serves = WorkerClient::connect("worker")
+        .child(peer(&["fail"]))
+        .lazy()
+        .await
+        .unwrap();
+    never_serves.process().await.unwrap_err();
+    fails(soon(never_serves.close()).await, Code::Unknown, "has ended");
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_child_leaves_ctrl_c_to_its_parent() {
+    let client = worker(peer(&["stdio"])).await.unwrap();
+    let process = client.process().await.unwrap();
+    let interrupt = Command::new("sh")
+        .args(["-c", &format!("kill -INT {process}")])
+        .status();
+    assert!(interrupt.unwrap().success());
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(client.process().await.unwrap(), process);
+    soon(client.close()).await.unwrap();
 }
 
 #[cfg(unix)]
@@ -121,4 +169,43 @@ async fn printed_text_is_never_taken_for_a_response() {
     } else {
         fails(printed, Code::Unavailable, "debugging");
     }
+}
+
+#[tokio::test]
+async fn blocking_work_does_not_silence_a_child() {
+    let connecting = WorkerClient::connect("worker")
+        .child(peer(&["stdio"]))
+        .max_silence(Duration::from_secs(2));
+    let client = soon(connecting).await.unwrap();
+    soon(client.block(Duration::from_secs(5))).await.unwrap();
+    soon(client.occupy()).await.unwrap();
+    soon(client.process()).await.unwrap();
+    soon(client.exit(0)).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn any_number_of_calls_may_reach_their_deadline_at_a_busy_child() {
+    let client = worker(peer(&["stdio"])).await.unwrap();
+    let mut items = client.watch().await.unwrap();
+    let process = items.next().await.unwrap().unwrap();
+    let late = async {
+        let mut callers = tokio::task::JoinSet::new();
+        for _ in 0..500 {
+            let client = client.with(Duration::from_millis(50));
+            callers.spawn(async move {
+                for _ in 0..20 {
+                    let _ = client.process().await;
+                }
+            });
+        }
+        callers.join_all().await
+    };
+    let (blocked, _) = tokio::join!(client.block(Duration::from_secs(5)), late);
+    blocked.unwrap();
+    assert_eq!(soon(client.process()).await.unwrap(), process);
+    assert!(
+        tokio::time::timeout(Duration::from_millis(50), items.next())
+            .await
+            .is_err()
+    );
 }

@@ -6,11 +6,13 @@ use blixard_rpc::{
     connect, serve,
     setup::Serving,
     testing::conformance::{Connected, Queued},
-    transport::grpc::{SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
 };
 use tokio::io::duplex;
 
 use crate::{peer, socket};
+
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 blixard_rpc::conformance!(local_socket, local_socket);
 blixard_rpc::conformance!(byte_stream, byte_stream);

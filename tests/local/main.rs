@@ -4,6 +4,8 @@
 
 mod children;
 mod conformance;
+#[cfg(unix)]
+mod exits;
 mod service;
 mod sockets;
 mod streams;

@@ -98,17 +98,65 @@ async fn no_text_starts_a_program() {
     }
 }
 
+/// Windows lets only a privileged process give its pipe to another user. Wine lets every process do so.
+#[cfg(windows)]
+#[tokio::test]
+async fn the_pipe_of_another_user_gets_no_calls() {
+    use blixard_rpc::transport::grpc::{GrpcServer, Listener};
+    use interprocess::{
+        local_socket::{self, GenericFilePath, ListenerOptions, tokio::prelude::*},
+        os::windows::{
+            local_socket::ListenerOptionsExt as _, security_descriptor::SecurityDescriptor,
+        },
+    };
+
+    struct Pipe(local_socket::tokio::Listener);
+
+    impl Listener for Pipe {
+        type Io = local_socket::tokio::Stream;
+
+        async fn accept(&mut self) -> std::io::Result<(Self::Io, Peer)> {
+            Ok((self.0.accept().await?, Peer::Unknown))
+        }
+    }
+
+    let name = format!(r"\\.\pipe\taken-{}", process::id());
+    let security = widestring::u16cstr!("O:S-1-5-21-1-2-3-4242D:P(A;;GA;;;WD)");
+    let Ok(pipe) = ListenerOptions::new()
+        .name(name.as_str().to_fs_name::<GenericFilePath>().unwrap())
+        .security_descriptor(SecurityDescriptor::deserialize(security).unwrap())
+        .create_tokio()
+    else {
+        return eprintln!("skipped: this process cannot create a pipe for another user");
+    };
+    let router = Router::new().add(WorkerServer::new(Handler));
+    let _server = GrpcServer::new(router).spawn(Pipe(pipe));
+    let named = format!("local:{name}?owner=S-1-5-21-1-2-3-4242");
+    fails(
+        connect(format!("local:{name}")).await,
+        Code::Unavailable,
+        &named,
+    );
+    WorkerClient::connect(named)
+        .await
+        .unwrap()
+        .process()
+        .await
+        .unwrap();
+}
+
 #[cfg(unix)]
 mod unix {
     use std::{
         fs,
         os::unix::{
-            fs::{MetadataExt as _, PermissionsExt as _, symlink},
+            fs::{MetadataExt as _, PermissionsExt as _, chown, symlink},
             net::{UnixDatagram, UnixListener},
         },
         path::Path,
     };
 
+    use blixard_rpc::transport::grpc::{GrpcPeer, GrpcServer};
     use tokio::task::JoinSet;
 
     use super::*;
@@ -135,6 +183,93 @@ mod unix {
             [private, public].map(|it| it.metadata().unwrap().mode() & 0o777),
             [0o600, 0o666]
         );
+    }
+
+    #[tokio::test]
+    async fn the_socket_of_another_user_in_a_shared_folder_gets_no_calls() {
+        if user() != 0 {
+            return eprintln!("skipped: only root can give a socket to another user");
+        }
+        let (shared, _) = socket();
+        fs::create_dir(shared.path().join("folder")).unwrap();
+        for (name, taken) in [("a.sock", "a.sock"), ("folder/a.sock", "folder")] {
+            let _server = server()
+                .local(shared.path().join(name))
+                .spawn()
+                .await
+                .unwrap();
+            let target = format!("local:{}/{name}", shared.path().display());
+            chown(shared.path().join(taken), Some(4242), None).unwrap();
+            set_mode(shared.path(), 0o755);
+            connect(&target).await.unwrap();
+
+            set_mode(shared.path(), 0o1777);
+            let named = format!("{target}?owner=4242");
+            fails(connect(&target).await, Code::Unavailable, &named);
+            fails(
+                connect(format!("{target}?owner=7")).await,
+                Code::Unavailable,
+                &named,
+            );
+            connect(named).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_target_of_grpc_is_a_uri() {
+        let (folder, _) = socket();
+        let _server = server()
+            .local(folder.path().join("a b%20.sock"))
+            .spawn()
+            .await
+            .unwrap();
+        for scheme in ["unix:", "unix://"] {
+            let target = format!("{scheme}{}/a%20b%2520.sock", folder.path().display());
+            let printed = target.parse::<GrpcPeer>().unwrap().to_string();
+            for target in [target, printed] {
+                connect(target).await.unwrap();
+            }
+        }
+        fails(
+            connect("unix:%00name").await,
+            Code::InvalidArgument,
+            "unix-abstract:",
+        );
+        fails(connect("unix:/%ff").await, Code::InvalidArgument, "%25");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_client_reaches_the_abstract_namespace() {
+        let name = format!("\0test {}", process::id());
+        let router = Router::new().add(WorkerServer::new(Handler));
+        let _server = GrpcServer::new(router).spawn(tokio::net::UnixListener::bind(name).unwrap());
+        let target = format!("unix-abstract:test%20{}", process::id());
+        assert_eq!(target.parse::<GrpcPeer>().unwrap().to_string(), target);
+        let client = WorkerClient::connect(&target).await.unwrap();
+        assert_eq!(client.process().await.unwrap(), process::id());
+        fails(
+            server().local(target).spawn().await,
+            Code::InvalidArgument,
+            "every user could call",
+        );
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_client_waits_while_the_backlog_is_full() {
+        let (_folder, path) = socket();
+        let socket = tokio::net::UnixSocket::new_stream().unwrap();
+        socket.bind(&path).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let _first = tokio::net::UnixStream::connect(&path).await.unwrap();
+        let target = format!("local:{}", path.display());
+        let serve_late = async {
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+            GrpcServer::new(Router::new().add(WorkerServer::new(Handler))).spawn(listener)
+        };
+        let (channel, _server) = tokio::join!(soon(connect(target)), serve_late);
+        WorkerClient::new(channel.unwrap()).process().await.unwrap();
     }
 
     #[tokio::test]
@@ -187,4 +322,17 @@ mod unix {
         first.shutdown().await;
         connect(second.ticket()).await.unwrap();
     }
+}
+
+#[cfg(unix)]
+#[test]
+fn the_ticket_of_a_relative_socket_works_in_a_deep_folder() {
+    let (folder, _) = socket();
+    let deep = folder.path().join("d".repeat(120));
+    std::fs::create_dir(&deep).unwrap();
+    let output = peer(&["relative ./control.sock"])
+        .current_dir(deep)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
 }

@@ -38,7 +38,7 @@ async fn narrow_and_buffered_streams_carry_calls_in_both_directions_at_once() {
         let [near, far] = <[_; 2]>::from(duplex(line_bytes))
             .map(|it| BufStream::with_capacity(buffer_bytes, buffer_bytes, it));
         server().stream(far).spawn().await.unwrap();
-        let client = WorkerClient::connect(line_bytes)
+        let client = WorkerClient::connect(line_bytes.to_string())
             .stream(near)
             .await
             .unwrap();

@@ -88,6 +88,7 @@ impl Decoded {
         };
         let is_equal = match (self, sample) {
             (Self::Cbor, _) => true,
+            (_, Meaning::Present(inner)) => return self.shows(inner, names),
             (Self::Scalar(Meaning::Text(text)), Meaning::Number(digits)) => {
                 text == digits.as_bytes()
             }

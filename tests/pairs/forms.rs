@@ -1,4 +1,4 @@
-//! Samples of the types with members that no edit changes: tuples, ranges, a generic message and serde types.
+//! Samples of the types with members that no edit changes: tuples, ranges, a generic message, and types of serde and prost.
 
 #![allow(
     dead_code,
@@ -40,7 +40,47 @@ pub(crate) struct NextNote {
     heading: String,
 }
 
+/// [`Note`] after an edit that loses the title.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RenamedNote {
+    #[serde(default = "untitled")]
+    caption: String,
+    rank: Option<Option<i64>>,
+}
+
+fn untitled() -> String {
+    "untitled".to_owned()
+}
+
+/// Declares versions of a type of prost, each within a message.
+macro_rules! stocks {
+    ($($name:ident($inner:ident) { $($identity:ident $field:ident: $type:ty = $proto:ident $tag:literal),* })*) => {$(
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub(crate) struct $inner {
+            $(#[prost($proto, tag = $tag)] $field: $type,)*
+        }
+
+        #[message]
+        pub(crate) struct $name {
+            #[prost]
+            inner: $inner,
+        }
+
+        samples! {
+            for $name: |random| Self { inner: $inner { $($field: draw(random)),* } }, |it| record(&[$(($identity, &it.inner.$field)),*]);
+        }
+    )*};
+}
+
+stocks! {
+    Stock(Count) { AMOUNT amount: u32 = uint32 "1" }
+    NextStock(NextCount) { AMOUNT amount: u32 = uint32 "1", SHELF shelf: String = string "2" }
+    WideStock(WideCount) { AMOUNT amount: u64 = uint64 "1" }
+    SignedStock(SignedCount) { AMOUNT amount: i32 = int32 "1" }
+}
+
 samples! {
+    for RenamedNote: |random| Self { caption: draw(random), rank: draw(random) }, |it| record(&[(TITLE, &it.caption), (RANK, &it.rank)]);
     for Note: |random| Self { title: draw(random), rank: draw(random) }, |it| record(&[(TITLE, &it.title), (RANK, &it.rank)]);
     for NextNote: |random| Self { remark: draw(random), rank: draw(random), heading: draw(random) },
         |it| record(&[(TITLE, &it.heading), (RANK, &it.rank), (REMARK, &it.remark)]);
@@ -131,4 +171,6 @@ identities! {
     REMARK = 14, "remark";
     LAST = 15, "end";
     FROM = 16, "start";
+    AMOUNT = 17, "amount";
+    SHELF = 18, "shelf";
 }

@@ -29,7 +29,10 @@ mod generated {
 
     use crate::{
         Expected, Log, Pair, Side,
-        forms::{ARGUMENTS, ITEM, NextNote, Note, Page, ordered},
+        forms::{
+            ARGUMENTS, ITEM, NextNote, NextStock, Note, Page, REMARK, RenamedNote, SHELF,
+            SignedStock, Stock, WideStock, ordered,
+        },
         meaning::Meaning,
         only, received,
         sample::{Random, Sample},
@@ -46,11 +49,11 @@ use std::{
 
 use blixard_harness::seed::Seed;
 use blixard_rpc::{
-    Channel, Code, Memory, Router, Status, Streaming, call::CallError, connect,
-    dispatch::BoxFuture, method::ServiceDescriptor, serve,
+    BoxFuture, Channel, Code, Memory, Router, Status, Streaming, call::CallError, connect,
+    schema::ServiceDescriptor, serve,
 };
 use generated::PAIRS;
-use meaning::Meaning;
+use meaning::{Meaning, Terms};
 use sample::{Random, Sample};
 
 #[tokio::test]
@@ -114,6 +117,7 @@ async fn without_the_comparison_values_are_misread() {
             "GainData",
             "PointResult",
             "SwapAlike",
+            "Replace",
         ] {
             assert!(
                 edits.contains(&&*format!("[{edit}]")),
@@ -130,6 +134,8 @@ struct Pair {
     expected: Expected,
     /// Identities of the variants that one version sends and the other cannot represent.
     fatal_variants: &'static [usize],
+    /// Identities of the fields that fail a request in which they are set, because the other version lacks them.
+    surplus_fields: &'static [usize],
     sides: [Side; 2],
 }
 
@@ -138,7 +144,7 @@ enum Expected {
     /// The edits are compatible.
     Values,
     ValuesOrRefusal,
-    /// Renames could have led to the same source, so no comparison can know the edits.
+    /// Compatible edits could have led to the same source, so no comparison can know the edits.
     #[allow(dead_code, reason = "a short range of seeds may have no such pair")]
     Anything,
 }
@@ -146,6 +152,12 @@ enum Expected {
 struct Side {
     /// Identities of the variants that this version knows.
     variants: &'static [usize],
+    /// Identities of the fields that declare a default.
+    defaulted: &'static [usize],
+    /// Identities of the fields that a server may ignore.
+    ignorable: &'static [usize],
+    /// Whether a type of prost keeps the service from having a `.proto` file.
+    has_prost: bool,
     /// Identities of the members, with their names in the `.proto` file.
     names: &'static [(usize, &'static str)],
     /// Whether the `.proto` file contains the error enum.
@@ -154,6 +166,17 @@ struct Side {
     serve: fn(Router, Log) -> Router,
     /// Calls with random arguments, and returns their meaning and the outcome.
     call: fn(Channel, Random) -> BoxFuture<'static, Handled>,
+}
+
+impl Side {
+    /// Returns the terms on which this version receives a request of `client`, or a response.
+    fn terms(&self, client: Option<&Self>) -> Terms {
+        Terms {
+            variants: self.variants,
+            defaulted: self.defaulted,
+            ignorable: client.map(|it| it.ignorable),
+        }
+    }
 }
 
 /// The random numbers of the next handler, and what the last handler has received and returned.
@@ -209,6 +232,8 @@ struct Outcome {
     /// A value that has arrived with another meaning.
     wrong: Option<String>,
     refusal: Option<String>,
+    /// Whether a request has failed that has set a field of only one version.
+    has_refused_value: bool,
     /// Another failure of a call whose values both versions can represent.
     failure: Option<String>,
 }
@@ -221,6 +246,10 @@ async fn check<K>(connect: impl AsyncFn(Router) -> (Channel, K)) {
             Outcome {
                 refusal: Some(_), ..
             } => "refused",
+            Outcome {
+                has_refused_value: true,
+                ..
+            } => "accepted while new fields are unset",
             _ => "accepted",
         };
         *counts.entry((pair.expected, verdict)).or_default() += 1;
@@ -270,7 +299,7 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                 let handled = log.0.lock().unwrap().1.take();
                 if let Some((arrived, _)) = handled
                     .as_ref()
-                    .filter(|it| !sent.arrives_as(&it.0, server.variants))
+                    .filter(|it| !sent.arrives_as(&it.0, server.terms(Some(client))))
                 {
                     outcome.wrong = Some(format!("sent {sent:?}, and the handler got {arrived:?}"));
                 }
@@ -279,7 +308,22 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                     None => &sent,
                 };
                 let must_arrive = is_small && !last.contains(pair.fatal_variants);
+                let sets_surplus = sent.sets(pair.surplus_fields) || sent.sets(&[forms::REMARK]);
                 match (handled.map(|it| it.1), got) {
+                    (None, Err(Meaning::Failed(Code::FailedPrecondition, why)))
+                        if why.contains("the field is set") =>
+                    {
+                        outcome.has_refused_value = true;
+                        if !sets_surplus {
+                            outcome.failure = Some(format!("sent {sent:?}: {why}"));
+                        }
+                    }
+                    // The reader of a serde type refuses a field that is set.
+                    (None, Err(Meaning::Failed(_, why)))
+                        if sets_surplus && why.contains("remark") =>
+                    {
+                        outcome.has_refused_value = true;
+                    }
                     (None, Err(Meaning::Failed(Code::FailedPrecondition, why))) => {
                         assert!(
                             why.contains("the client has") && why.contains("the server has"),
@@ -295,7 +339,7 @@ async fn run<K>(connect: impl AsyncFn(Router) -> (Channel, K)) -> Vec<Outcome> {
                             .or_else(|| must_arrive.then_some(why));
                     }
                     (Some(Ok(returned)), Ok(got)) | (Some(Err(returned)), Err(got))
-                        if returned.arrives_as(&got, client.variants) =>
+                        if returned.arrives_as(&got, client.terms(None)) =>
                     {
                         // A typed error that the client knows must arrive as that error.
                         if let (Meaning::Variant(identity, ..), Meaning::Failed(..)) =

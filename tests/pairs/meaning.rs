@@ -16,6 +16,8 @@ pub(crate) enum Meaning {
     None,
     /// `Some` around a `None`, at any depth. Around other values, `Some` adds no meaning.
     Some(Box<Self>),
+    /// `Some` around an empty value. It means that value, but the field is set.
+    Present(Box<Self>),
     /// The value of a field with `#[not_sent]`.
     Local(Box<Self>),
     List(Vec<Self>),
@@ -31,36 +33,59 @@ pub(crate) enum Meaning {
     Failed(Code, String),
 }
 
+/// The declarations that decide what may happen to a value on its way.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    /// Identities of the variants that the receiver knows.
+    pub(crate) variants: &'static [usize],
+    /// Identities of the receiver's fields that are empty if the sender lacks them.
+    pub(crate) defaulted: &'static [usize],
+    /// Identities of the fields whose values may be dropped. `None` permits all, as in a response.
+    pub(crate) ignorable: Option<&'static [usize]>,
+}
+
 impl Meaning {
     pub(crate) fn local(self) -> Self {
         Self::Local(self.into())
     }
 
-    /// Returns whether a receiver that knows these variants has got what was sent.
-    pub(crate) fn arrives_as(&self, got: &Self, known: &[usize]) -> bool {
+    /// Returns whether the receiver has got what was sent.
+    pub(crate) fn arrives_as(&self, got: &Self, terms: Terms) -> bool {
         match (self, got) {
-            (Self::Local(_), _) | (_, Self::Local(_)) => got.is_empty(),
-            // Only one of the sides may have a field. The receiver must not find a value in it then.
-            (Self::Record(sent), Self::Record(got)) => got.iter().all(|(identity, got)| {
-                let sent = sent.iter().find(|it| it.0 == *identity);
-                sent.map_or_else(|| got.is_empty(), |it| it.1.arrives_as(got, known))
-            }),
-            (Self::Variant(sent, _, data), Self::Variant(got, _, got_data)) => {
-                sent == got && data.arrives_as(got_data, known)
+            (Self::Present(sent), got) => sent.arrives_as(got, terms),
+            (sent, Self::Present(got)) => sent.arrives_as(got, terms),
+            (Self::Record(sent), Self::Record(got)) => {
+                let find = |fields: &[(usize, Self)], identity: usize| {
+                    let mut fields = fields.iter();
+                    fields.position(|it| it.0 == identity && !matches!(it.1, Self::Local(_)))
+                };
+                let is_right = |(identity, value): &(usize, Self)| match find(sent, *identity) {
+                    Some(at) if !matches!(value, Self::Local(_)) => {
+                        sent[at].1.arrives_as(value, terms)
+                    }
+                    _ => value.may_appear(*identity, terms),
+                };
+                got.iter().all(is_right)
+                    && sent
+                        .iter()
+                        .all(|it| find(got, it.0).is_some() || it.1.may_vanish(it.0, terms))
             }
-            (Self::Variant(sent, ..), Self::Unknown) => !known.contains(sent),
+            (Self::Variant(sent, _, data), Self::Variant(got, _, got_data)) => {
+                sent == got && data.arrives_as(got_data, terms)
+            }
+            (Self::Variant(sent, ..), Self::Unknown) => !terms.variants.contains(sent),
             // A typed error that the receiver does not know keeps its code.
             (Self::Variant(..), Self::Failed(code, _)) => *code == Code::NotFound,
-            (Self::Some(sent), Self::Some(got)) => sent.arrives_as(got, known),
+            (Self::Some(sent), Self::Some(got)) => sent.arrives_as(got, terms),
             (Self::Map(sent), Self::Map(got)) => {
-                pair_up(sent, got, |sent, got| sent.arrives_as(got, known))
+                pair_up(sent, got, |sent, got| sent.arrives_as(got, terms))
             }
             (Self::List(sent), Self::List(got)) | (Self::Tuple(sent), Self::Tuple(got)) => {
                 sent.len() == got.len()
                     && sent
                         .iter()
                         .zip(got)
-                        .all(|(sent, got)| sent.arrives_as(got, known))
+                        .all(|(sent, got)| sent.arrives_as(got, terms))
             }
             _ => self == got,
         }
@@ -76,14 +101,50 @@ impl Meaning {
                 all.iter().any(|it| it.contains(variants))
             }
             Self::Record(fields) => fields.iter().any(|it| it.1.contains(variants)),
+            Self::Present(value) => value.contains(variants),
             _ => false,
         }
     }
 
-    fn is_empty(&self) -> bool {
+    /// Returns whether one of these fields is set.
+    pub(crate) fn sets(&self, fields: &[usize]) -> bool {
+        match self {
+            Self::Variant(_, _, value) | Self::Present(value) => value.sets(fields),
+            Self::List(all) | Self::Tuple(all) | Self::Map(all) => {
+                all.iter().any(|it| it.sets(fields))
+            }
+            Self::Record(all) => all.iter().any(|(identity, value)| {
+                fields.contains(identity) && !value.is_empty() || value.sets(fields)
+            }),
+            _ => false,
+        }
+    }
+
+    /// Returns whether a receiver may find this value in a field that the sender lacks.
+    fn may_appear(&self, identity: usize, terms: Terms) -> bool {
+        match self {
+            Self::None => true,
+            Self::Local(value) => value.is_empty(),
+            _ if terms.defaulted.contains(&identity) => self.is_empty(),
+            Self::Record(fields) => fields.iter().all(|it| it.1.may_appear(it.0, terms)),
+            _ => false,
+        }
+    }
+
+    /// Returns whether this value may be lost with a field that the receiver lacks.
+    fn may_vanish(&self, identity: usize, terms: Terms) -> bool {
+        match self {
+            Self::Local(_) => true,
+            _ if terms.ignorable.is_none_or(|it| it.contains(&identity)) => true,
+            Self::Record(fields) => fields.iter().all(|it| it.1.may_vanish(it.0, terms)),
+            _ => self.is_empty(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
         match self {
             Self::Number(digits) => digits == "0",
-            Self::Local(value) => value.is_empty(),
+            Self::Local(_) => true,
             Self::Tuple(parts) => parts.iter().all(Self::is_empty),
             Self::Bool(false) | Self::Float(0) | Self::Time(_, 0) | Self::None | Self::Unknown => {
                 true

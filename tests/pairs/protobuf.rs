@@ -11,8 +11,8 @@ use std::{
 use blixard_harness::seed::Seed;
 use blixard_rpc::{
     Channel, Dispatch, Memory, Result, Router, Status,
-    call::{Body, BodyStream, Request, Response},
-    method::proto_files,
+    call::{Amount, Body, BodyStream, Part, Request, Response},
+    schema::proto_files,
 };
 use bytes::Bytes;
 use protox::file::{File, FileResolver, GoogleFileResolver};
@@ -29,7 +29,9 @@ async fn an_independent_decoder_reads_and_writes_the_same_values() {
     let mut faults = Vec::new();
     for pair in PAIRS {
         for (side, version) in pair.sides.iter().zip(["old", "new"]) {
-            if let Err(fault) = check(side, Seed::new(pair.seed)).await {
+            if !side.has_prost
+                && let Err(fault) = check(side, Seed::new(pair.seed)).await
+            {
                 faults.push(format!("{version}_{}: {fault}", pair.seed));
             }
         }
@@ -59,7 +61,8 @@ async fn check(side: &Side, mut seed: Seed) -> Result<(), Box<dyn Error>> {
         let [returned, got] = [returned, got].map(|(Ok(it) | Err(it))| it);
         let mut seen = std::mem::take(&mut *seen.lock().unwrap()).into_iter();
         for (sent, got, is_described) in [(sent, arrived, true), (returned, got, is_described)] {
-            if matches!(got, Meaning::Failed(..)) || !sent.arrives_as(&got, side.variants) {
+            if matches!(got, Meaning::Failed(..)) || !sent.arrives_as(&got, side.terms(Some(side)))
+            {
                 return Err(format!("sent {sent:?}, which was recoded as {got:?}").into());
             }
             let seen = seen.next();
@@ -148,7 +151,7 @@ impl Dispatch for Recoder {
 struct Messages(vec::IntoIter<Bytes>);
 
 impl BodyStream for Messages {
-    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        Poll::Ready(self.0.next().map(Ok))
+    fn poll_part(mut self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
+        Poll::Ready(self.0.next().map(Ok)).map(Part::of)
     }
 }

@@ -179,6 +179,7 @@ fn optional(value: Option<Meaning>) -> Meaning {
     match value {
         None => Meaning::None,
         Some(inner @ (Meaning::None | Meaning::Some(_))) => Meaning::Some(inner.into()),
+        Some(inner) if inner.is_empty() => Meaning::Present(inner.into()),
         Some(inner) => inner,
     }
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use blixard_rpc::{
+    internal::{read_stored, write_stored},
     message,
-    proto::{read_stored, write_stored},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

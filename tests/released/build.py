@@ -1,156 +1,173 @@
-"""Builds the programs of each release into target/released/RELEASE.
+"""Builds the programs of the release into target/released.
 
-- `released-peer` uses the released library.
-- `examples/NAME` and `pass/NAME` are released programs that use the current libraries.
+- `released/released-peer` uses the released library, and `current/released-peer` the current one.
+- `examples/NAME` and `blocks/NAME` are released programs that use the current libraries. A program
+  that does not compile has the file `NAME.errors` instead.
 - `deps/examples` is the released test of these examples.
 
 The packages join a copy of the current workspace, whose members are links. All dependencies
 therefore have the features of the test build, and are not compiled again.
 """
 
+import json
 import os
-import re
+import shutil
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 from typing import Any
 
 import tomli_w
-from copies import HERE, RELEASES, ROOT, path_of, unpack
+from copies import HERE, ROOT, released_files
+from programs import Program, programs
 
 OUTPUT = ROOT / "target" / "released"
 WORKSPACE = OUTPUT / "workspace"
-# The releases that are built and tested.
-SELECTED = os.environ.get("BLIXARD_RELEASES", "").split() or RELEASES
-WITHOUT_OFFERS = ["aaa05ce", "70ceeb4"]
+SOURCES = WORKSPACE / "released"
+# The crates that the blocks and some examples use, besides the dependencies of the examples.
+DEPENDENCIES = [
+    *("blixard-raft-transport", "blixard-rpc-build", "blixard-rpc-schema"),
+    *("anyhow", "axum", "iroh", "mockall", "openraft", "serde", "serde_json", "tracing"),
+]
 
 Table = dict[str, Any]
 
 
-class Release:
-    """The sources of a release, as members of the current workspace."""
-
-    def __init__(self, commit: str) -> None:
-        self.commit = commit
-        self.folder = WORKSPACE / commit
-        self.files = unpack(path_of(commit).read_bytes())
-        self.members: list[str] = []
-        # The paths at which each program is run.
-        self.links: dict[str, list[str]] = {}
-
-    def add_peer(self) -> None:
-        for name in ("Cargo.toml", "peer.rs"):
-            self.files[f"peer/{name}"] = (HERE / name).read_bytes()
-        manifests = self.manifests("rpc", "rpc-macros", "peer")
-        if self.commit in WITHOUT_OFFERS:
-            manifests["peer"]["features"]["default"] = []
-        self.add(manifests)
-
-    def add_programs(self) -> None:
-        """Adds all small programs as modules of one, which is linked only once."""
-        paths = [it for it in self.files if re.fullmatch(r"(examples|tests/ui/pass)/\w+\.rs", it)]
-        # Some lints can be set only for a whole crate.
-        apart = [it for it in paths if b"#![forbid(" in self.files[it]]
-        paths = [it for it in paths if it not in apart]
-        links = ["/".join(Path(it).with_suffix("").parts[-2:]) for it in paths]
-        modules = choices = ""
-        for path, link in zip(paths, links, strict=True):
-            module = link.replace("/", "_")
-            source = re.sub(r"(?<![\w$])crate::", f"crate::{module}::", self.files[path].decode())
-            self.files[path] = (source + ENTRY).encode()
-            modules += f'#[path = "../../{path}"] pub mod {module};\n'
-            choices += f'if program.ends_with("{link}") {{ return {module}::entry(); }}\n'
-        self.files["examples/src/main.rs"] = (modules + MAIN % choices).encode()
-
-        manifests = self.manifests(
-            "examples", "examples/node", "examples/raft_cluster", "raft-cluster"
-        )
-        examples = manifests["examples"]
-        examples["bin"] = [{"name": "programs", "path": "src/main.rs"}]
-        examples["bin"] += [{"name": Path(it).stem, "path": f"../{it}"} for it in apart]
-        examples["features"]["default"] = list(examples["features"])
-        # For the programs that other packages of the release declare.
-        for name in ("blixard-rpc-schema", "mockall", "serde", "serde_json"):
-            examples["dependencies"][name] = {"workspace": True}
-        self.add(manifests)
-        self.links[f"programs-{self.commit}"] = links
-        for name in (Path(it).stem for it in apart):
-            self.links[f"{name}-{self.commit}"] = [f"pass/{name}"]
-
-    def manifests(self, *folders: str) -> dict[str, Table]:
-        """Returns the manifests of those folders that the release has."""
-        texts = {it: self.files.get(f"{it}/Cargo.toml") for it in folders}
-        return {folder: tomllib.loads(text.decode()) for folder, text in texts.items() if text}
-
-    def add(self, manifests: dict[str, Table]) -> None:
-        """Adds packages that use each other. Their other dependencies are the current ones."""
-        folders = {manifest["package"]["name"]: folder for folder, manifest in manifests.items()}
-        for folder, manifest in manifests.items():
-            for table in ("bench", "dev-dependencies", "example", "lints", "test"):
-                manifest.pop(table, None)
-            name = manifest["package"]["name"]
-            # A workspace has each name only once.
-            manifest["package"] = {"name": f"{name}-{self.commit}", "edition": "2024"}
-            if f"{folder}/src/lib.rs" in self.files:
-                manifest.setdefault("lib", {})["name"] = name.replace("-", "_")
-            for name, dependency in manifest["dependencies"].items():
-                # The test build lacks this alias. `.ci/packages` checks the unchanged manifests.
-                if "grpc-reflection" in dependency.get("features", []):
-                    dependency["features"].remove("grpc-reflection")
-                if name in folders:
-                    del dependency["workspace"]
-                    dependency["package"] = f"{name}-{self.commit}"
-                    dependency["path"] = str(self.folder / folders[name])
-            for program in manifest.get("bin", []):
-                name = program["name"]
-                program["name"] += f"-{self.commit}"
-                self.links[program["name"]] = [name]
-            self.files[f"{folder}/Cargo.toml"] = to_toml(manifest)
-            self.members.append(f"{self.commit}/{folder}")
-
-    def install(self) -> None:
-        """Puts the built programs where the released test and the examples look for them."""
-        for program, links in self.links.items():
-            for link in links:
-                install(program, OUTPUT / self.commit / link)
-        features = [f'--cfg=feature="{it}"' for it in ("grpc", "image", "vm")]
-        output = f"--out-dir={OUTPUT / self.commit / 'deps'}"
-        subprocess.check_call(
-            ["rustc", "--test", "--edition=2024", *features, output, "tests/examples.rs"],
-            cwd=self.folder,
-            env=os.environ | {"CARGO_MANIFEST_DIR": str(ROOT / "examples")},
-        )
-
-
 def main() -> None:
+    files = released_files()
+    shown = list(programs(files))
+    members = add_peer(files) + add_programs(files, shown)
+    link_workspace(members)
+    for path, content in files.items():
+        write(SOURCES / path, content)
+    for folder in ("blocks", "examples"):
+        shutil.rmtree(OUTPUT / folder, ignore_errors=True)
+        (OUTPUT / folder).mkdir()
+
+    # All programs that compile are modules of one, which is linked only once. The compiler
+    # reports only the errors of one phase, so more than two attempts can be needed.
+    broken: dict[str, str] = {}
+    while errors := build([program for program in shown if program.file not in broken]):
+        broken |= errors
+    for program in shown:
+        if program.file in broken:
+            (OUTPUT / f"{program.link}.errors").write_text(broken[program.file])
+        else:
+            install("programs", program.link)
+    install("released-peer", "current/released-peer")
+    install("released-peer-released", "released/released-peer")
+    build_test_of_examples()
+
+
+def add_peer(files: dict[str, bytes]) -> list[str]:
+    """Adds the peer with the released library. Their other dependencies are the current ones."""
+    for name in ("Cargo.toml", "peer.rs"):
+        files[f"peer/{name}"] = (HERE / name).read_bytes()
+    manifests = {folder: member(files, folder) for folder in ("rpc", "rpc-macros", "peer")}
+    for user, used in [("peer", "rpc"), ("rpc", "rpc-macros")]:
+        dependency = manifests[user]["dependencies"][f"blixard-{used}"]
+        del dependency["workspace"]
+        dependency |= {"package": f"blixard-{used}-released", "path": f"../{used}"}
+    # The workspace no longer has these versions, and the peer does not use them.
+    for name in manifests["rpc"]["features"].pop("opentelemetry"):
+        del manifests["rpc"]["dependencies"][name.removeprefix("dep:")]
+    manifests["peer"]["features"]["default"] = []
+    manifests["peer"]["bin"][0]["name"] += "-released"
+    for folder, manifest in manifests.items():
+        files[f"{folder}/Cargo.toml"] = to_toml(manifest)
+    return list(manifests)
+
+
+def add_programs(files: dict[str, bytes], shown: list[Program]) -> list[str]:
+    """Adds the examples and the blocks, with the current libraries."""
+    for program in shown:
+        files[program.file] = (program.source + ENTRY % program.entry).encode()
+    manifest = member(files, "examples")
+    manifest["bin"] = [{"name": "programs", "path": "src/main.rs"}]
+    manifest["features"]["default"] = list(manifest["features"])
+    manifest["dependencies"] |= {name: {"workspace": True} for name in DEPENDENCIES}
+    files["examples/Cargo.toml"] = to_toml(manifest)
+    return ["examples"]
+
+
+def member(files: dict[str, bytes], folder: str) -> Table:
+    """Returns the manifest of a released package, as a member of the current workspace."""
+    manifest = tomllib.loads(files[f"{folder}/Cargo.toml"].decode())
+    for table in ("bench", "dev-dependencies", "example", "lints", "test"):
+        manifest.pop(table, None)
+    name = manifest["package"]["name"]
+    # A workspace has each name only once.
+    manifest["package"] = {"name": f"{name}-released", "edition": "2024"}
+    if f"{folder}/src/lib.rs" in files:
+        manifest.setdefault("lib", {})["name"] = name.replace("-", "_")
+    return manifest
+
+
+def link_workspace(released_members: list[str]) -> None:
     manifest = tomllib.loads((ROOT / "Cargo.toml").read_text())
     members = manifest["workspace"]["members"]
     write(WORKSPACE / "Cargo.lock", (ROOT / "Cargo.lock").read_bytes())
-    for name in {Path(it).parts[0] for it in members}:
+    for name in {Path(path).parts[0] for path in members}:
         (WORKSPACE / name).unlink(missing_ok=True)
         (WORKSPACE / name).symlink_to(ROOT / name)
-    releases = [Release(it) for it in SELECTED]
-    for release in releases:
-        release.add_peer()
-        release.add_programs()
-        members += release.members
-        for path, content in release.files.items():
-            write(release.folder / path, content)
+    members += [f"{SOURCES.name}/{folder}" for folder in released_members]
     write(WORKSPACE / "Cargo.toml", to_toml(manifest))
 
-    programs = [f"--bin={name}" for release in releases for name in release.links]
+
+def build(merged: list[Program]) -> dict[str, str]:
+    """Builds the peers and these programs. Returns the errors of the programs, by their files."""
+    modules = choices = ""
+    for program in merged:
+        modules += f'#[path = "../../{program.file}"] pub mod {program.module};\n'
+        choices += f'if path.ends_with("{program.link}") {{ return {program.module}::entry(); }}\n'
+    write(SOURCES / "examples/src/main.rs", (MAIN % (modules, choices)).encode())
+
     # An example enables the features of the dev-dependencies, as the tests do.
-    programs += ["--bin=released-peer", "--example=node"]
+    targets = ["--bin=programs", "--bin=released-peer", "--bin=released-peer-released"]
+    command = ["cargo", "build", "--workspace", "--keep-going", "--message-format=json"]
     folders = {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_TARGET_DIR": str(OUTPUT)}
-    command = ["cargo", "build", "--workspace", "--keep-going", *programs]
-    subprocess.check_call(command, cwd=WORKSPACE, env=os.environ | folders)
-    install("released-peer", OUTPUT / "current" / "released-peer")
-    for release in releases:
-        release.install()
+    built = subprocess.run(
+        [*command, *targets, "--example=quickstart"],
+        cwd=WORKSPACE,
+        env=os.environ | folders,
+        stdout=subprocess.PIPE,
+    )
+    errors: dict[str, str] = {}
+    for line in built.stdout.splitlines():
+        message = json.loads(line).get("message", {})
+        if message.get("level") == "error":
+            print(message["rendered"], file=sys.stderr)
+            for file in files_of(message) & {program.file for program in merged}:
+                errors[file] = errors.get(file, "") + message["rendered"]
+    if not errors:
+        built.check_returncode()
+    return errors
 
 
-def install(program: str, path: Path) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
+def files_of(message: Table) -> set[str]:
+    """Returns the files that an error of the compiler is about, outside of macros."""
+    files = set()
+    for span in message["spans"]:
+        is_primary = span["is_primary"]
+        while span["expansion"]:
+            span = span["expansion"]["span"]
+        if is_primary:
+            files.add(os.path.relpath(WORKSPACE / span["file_name"], SOURCES))
+    return files
+
+
+def build_test_of_examples() -> None:
+    """Puts the released test where it finds the examples."""
+    features = [f'--cfg=feature="{name}"' for name in ("gossip", "grpc", "testing")]
+    output = f"--out-dir={OUTPUT / 'deps'}"
+    command = ["rustc", "--test", "--edition=2024", *features, output, "tests/examples.rs"]
+    subprocess.check_call(command, cwd=SOURCES)
+
+
+def install(program: str, link: str) -> None:
+    path = OUTPUT / link
+    path.parent.mkdir(exist_ok=True)
     path.unlink(missing_ok=True)
     path.hardlink_to(OUTPUT / "debug" / program)
 
@@ -167,14 +184,15 @@ def to_toml(manifest: Table) -> bytes:
 
 
 ENTRY = """
-pub(crate) fn entry() -> ::std::process::ExitCode { ::std::process::Termination::report(main()) }
+pub(crate) fn entry() -> ::std::process::ExitCode { ::std::process::Termination::report(%s()) }
 """
 
-MAIN = """
+MAIN = """#![allow(warnings)]
+%s
 fn main() -> std::process::ExitCode {
-    let program = std::env::current_exe().unwrap();
+    let path = std::env::current_exe().unwrap();
     %s
-    panic!("no released program has the name {program:?}")
+    panic!("no released program has the name {path:?}")
 }
 """
 

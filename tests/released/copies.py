@@ -1,7 +1,7 @@
-"""Copies of the released sources that CI needs, so that its clone can be shallow.
+"""The copy of the released sources that CI needs, so that its clone can be shallow.
 
-After a release, add its commit to the file `releases`, and run this program. With `--check`, it
-compares the copies with the history.
+After a release, write its commit into the file `commit`, and run this program. With `--check`, it
+compares the copy with the history.
 """
 
 import io
@@ -13,11 +13,15 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-RELEASES = (HERE / "releases").read_text().split()
+ARCHIVE = HERE / "sources.tar.xz"
 KEPT = [
+    "Cargo.toml",
+    "README.md",
     "clients/python/src",
+    "docs/RAFT.md",
+    "docs/TUTORIAL.md",
     "examples",
-    "raft-cluster",
+    "rpc-build/README.md",
     "rpc-macros/Cargo.toml",
     "rpc-macros/src",
     "rpc/Cargo.toml",
@@ -25,20 +29,14 @@ KEPT = [
     "rpc/src",
     "services/guest/nano.elf",
     "tests/examples.rs",
-    "tests/ui/pass",
 ]
-LEFT_OUT = [":!examples/browser/tests/", ":!*.png", ":!examples/node/tests/"]
+LEFT_OUT = [":!examples/browser/tests/", ":!*.png"]
 
 
-def path_of(release: str) -> Path:
-    return HERE / "sources" / f"{release}.tar.xz"
-
-
-def from_history(release: str) -> bytes:
-    """Returns the tar archive of a release."""
-    git = ["git", "-C", str(ROOT)]
-    paths = subprocess.check_output([*git, "ls-tree", "--name-only", release, *KEPT], text=True)
-    return subprocess.check_output([*git, "archive", release, *paths.split(), *LEFT_OUT])
+def from_history() -> bytes:
+    """Returns the tar archive of the release."""
+    commit = (HERE / "commit").read_text().strip()
+    return subprocess.check_output(["git", "-C", ROOT, "archive", commit, *KEPT, *LEFT_OUT])
 
 
 def unpack(archive: bytes) -> dict[str, bytes]:
@@ -47,10 +45,12 @@ def unpack(archive: bytes) -> dict[str, bytes]:
         return {it.name: file.read() for it in tar if it.isfile() and (file := tar.extractfile(it))}
 
 
+def released_files() -> dict[str, bytes]:
+    return unpack(ARCHIVE.read_bytes())
+
+
 if __name__ == "__main__":
-    for release in RELEASES:
-        if "--check" in sys.argv:
-            if unpack(path_of(release).read_bytes()) != unpack(from_history(release)):
-                sys.exit(f"{path_of(release)} differs from its commit")
-        elif not path_of(release).exists():
-            path_of(release).write_bytes(lzma.compress(from_history(release), preset=9))
+    if "--check" not in sys.argv:
+        ARCHIVE.write_bytes(lzma.compress(from_history(), preset=9))
+    elif released_files() != unpack(from_history()):
+        sys.exit(f"{ARCHIVE} differs from its commit")

@@ -1,26 +1,32 @@
-//! A server and a client that compile with every release. `test_calls.py` connects the builds.
+//! A server and a client that compile with the released and the current library. `test_calls.py` and
+//! `test_upgrade.py` connect the builds.
 //!
 //! ```text
-//! released-peer serve          prints its ticket and its URL, and serves until its input ends
-//! released-peer WAY TARGET     makes all kinds of calls; WAY is postcard, protobuf, grpc or offer
+//! released-peer serve               prints its ticket and its URL, and serves until its input ends
+//! released-peer WAY TARGET          makes all kinds of calls; WAY is postcard, protobuf, grpc or offer
+//! released-peer host FILE [WHOM]    serves with a key file; WHOM is `everyone` or a public key
+//! released-peer stay FILE TICKET    makes all kinds of calls for each line of its input, and prints the code
+//! released-peer key FILE            prints the public key of a key file
 //! ```
 
 use std::{collections::BTreeMap, env, error::Error, io, time::Duration};
 
 use blixard_rpc::{
-    CallOptions, Channel, Code, Context, ResponseMetadata, Result, Router, RpcError, Status,
-    Streaming,
+    CallOptions, Channel, Code, Context, Dispatch, Layer, ResponseMetadata, Result, Router,
+    RpcError, Status, Streaming,
     call::{Request, Response},
     codec::Codec,
-    dispatch::Dispatch,
     iroh_service, message,
+    middleware::{Authorize, Caller},
+    setup::load_or_create_key,
     transport::{
         grpc::{GrpcConnector, GrpcServer},
-        iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
+        iroh::{EndpointId, IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
     },
 };
 use tokio::{
     sync::watch,
+    task::spawn_blocking,
     time::{sleep, timeout},
 };
 
@@ -122,14 +128,14 @@ impl Shapes for Handler {
         status
             .metadata_mut()
             .append_bin("cause-bin", vec![0, 255])?;
-        let (sender, stream) = Streaming::channel(2);
+        let (sender, stream) = Streaming::strict_channel(2);
         sender.send(1).await?;
         sender.fail(status).await?;
         Ok(stream)
     }
 
     async fn hold(&self) -> Result<Streaming<u32>> {
-        let ((sender, stream), note) = (Streaming::channel(1), self.note.clone());
+        let ((sender, stream), note) = (Streaming::strict_channel(1), self.note.clone());
         sender.send(1).await?;
         tokio::spawn(async move {
             sender.closed().await;
@@ -142,14 +148,8 @@ impl Shapes for Handler {
         Ok(cx.remaining().unwrap_or_default().as_secs())
     }
 
-    #[cfg(feature = "offers")]
     async fn call_back(&self, cx: &Context) -> Result<()> {
         check(cx.caller()).await
-    }
-
-    #[cfg(not(feature = "offers"))]
-    async fn call_back(&self, _: &Context) -> Result<()> {
-        Err(Status::unimplemented("this release cannot call clients"))
     }
 }
 
@@ -168,21 +168,76 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let router = Router::new().add(ShapesServer::new(Handler::default()));
+    match arguments[..] {
+        ["host", key_file] => host(router, key_file).await,
+        ["host", key_file, "everyone"] => host(for_everyone(router), key_file).await,
+        ["host", key_file, key] => host(router.layer(only(key.parse()?)), key_file).await,
+        ["stay", key_file, ticket] => stay(key_file, ticket).await,
+        ["key", key_file] => {
+            println!("{}", load_or_create_key(key_file)?.public());
+            Ok(())
+        }
+        _ => use_a_transport(router, &arguments).await,
+    }
+}
+
+async fn host(router: Router, key_file: &str) -> Result<(), Box<dyn Error>> {
+    let server = blixard_rpc::serve(router)
+        .key_file(key_file)
+        .spawn()
+        .await?;
+    println!("{}", server.ticket());
+    spawn_blocking(|| io::read_to_string(io::stdin())).await??;
+    server.shutdown().await;
+    Ok(())
+}
+
+fn for_everyone(router: Router) -> Router {
+    #[cfg(feature = "current")]
+    return router.allow_everyone();
+    #[cfg(not(feature = "current"))]
+    router
+}
+
+fn only(allowed: EndpointId) -> impl Layer {
+    Authorize::new(move |caller: &Caller<'_>| match caller.peer().key() {
+        Some(key) if key == allowed.as_bytes() => Ok(()),
+        _ => Err(Status::permission_denied("only one key may call")),
+    })
+}
+
+/// Keeps one channel while its server is replaced.
+async fn stay(key_file: &str, ticket: &str) -> Result<(), Box<dyn Error>> {
+    let connected = blixard_rpc::connect(ticket).key_file(key_file).await;
+    while spawn_blocking(|| io::stdin().read_line(&mut String::new())).await?? > 0 {
+        match async { check(connected.clone()?).await }.await {
+            Ok(()) => println!("OK"),
+            Err(status) => println!("{status}"),
+        }
+    }
+    Ok(())
+}
+
+/// Serves or calls without `serve` and `connect`, which would choose the transport and the codec.
+async fn use_a_transport(router: Router, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
     let connector = IrohConnector::new(endpoint.clone());
     let channel = match arguments[..] {
         ["serve"] => {
+            let router = for_everyone(router);
             let iroh = IrohServer::new(router.clone()).spawn(endpoint);
             let grpc = GrpcServer::new(router).bind("127.0.0.1:0").await?;
             let address = grpc.local_addr().ok_or("a TCP socket has an address")?;
             println!("{} http://{address}", iroh.peer().ticket());
-            tokio::task::spawn_blocking(|| io::read_to_string(io::stdin())).await??;
+            spawn_blocking(|| io::read_to_string(io::stdin())).await??;
             return Ok(());
         }
         ["postcard", ticket] => {
             let channel = Channel::new(connector.dial(ticket.parse::<IrohPeer>()?).await?);
             // The codec changes when the hello arrives, if the fingerprints of the schemas agree.
             let agreed = async {
+                #[cfg(feature = "current")]
+                let channel = channel.terminal();
                 while channel.codec(ShapesService::descriptor()) != Codec::Postcard {
                     sleep(Duration::from_millis(10)).await;
                 }
@@ -195,7 +250,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Channel::new(Protobuf(Channel::new(connection)))
         }
         ["grpc", url] => Channel::new(GrpcConnector::new().dial(&url.parse()?).await?),
-        #[cfg(feature = "offers")]
         ["offer", ticket] => blixard_rpc::connect(ticket).offer(router).await?,
         _ => return Err("the arguments are in the first lines of tests/released/peer.rs".into()),
     };
@@ -219,7 +273,6 @@ async fn check(channel: Channel) -> Result<()> {
     let unserved = UnservedClient::new(channel.clone()).call().await;
     assert_eq!(unserved.map_err(|it| it.code()), Err(Code::Unimplemented));
     client.note("one-way".into()).await;
-    #[cfg(feature = "offers")]
     channel.flush().await?;
     client.noted("one-way".into()).await
 }
@@ -255,13 +308,13 @@ async fn check_streams(client: &ShapesClient) -> Result<()> {
             (0..to).sum::<u32>()
         );
     }
-    let (sender, lines) = Streaming::channel(1);
+    let (sender, lines) = Streaming::strict_channel(1);
     let mut answers = client.chat(lines).await?;
     for line in ["over", "", "out"] {
         sender.send(line.to_owned()).await?;
         assert_eq!(answers.next().await.transpose()?.as_deref(), Some(line));
     }
-    drop(sender);
+    sender.finish();
     assert_eq!(answers.next().await.transpose()?, None);
     assert_eq!(client.hold().await?.next().await.transpose()?, Some(1));
     client.noted("dropped".into()).await

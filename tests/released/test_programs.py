@@ -1,36 +1,62 @@
-"""The programs of each release run with the current libraries."""
+"""The programs of the release work with the current libraries, or have an upgrade step."""
 
+import re
 import subprocess
+import tomllib
 
 import pytest
-from build import OUTPUT, SELECTED, WORKSPACE
+from build import OUTPUT
+from copies import HERE, ROOT, released_files
+from programs import programs
 
-pytestmark = pytest.mark.parametrize("release", SELECTED)
+FILES = released_files()
+PROGRAMS = {program.name: program for program in programs(FILES)}
+BREAKS = tomllib.loads((HERE / "breaks.toml").read_text())
+TIMEOUT_SECONDS = 120
 
 
-def test_examples_print_what_their_release_expects(release, tmp_path):
-    ran = subprocess.run([OUTPUT / release / "deps/examples"], cwd=tmp_path, capture_output=True)
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_program_works_unless_it_is_listed(name, tmp_path):
+    failure = failure_of(PROGRAMS[name], tmp_path)
+    if name in BREAKS:
+        assert failure, f"{name} works: remove it from tests/released/breaks.toml"
+    elif failure:
+        remedy = f'make it work, or add `"{name}" = "STEP"` to tests/released/breaks.toml'
+        pytest.fail(f"{name} is broken: {remedy}\n{failure}", pytrace=False)
+
+
+def test_each_break_has_its_step_in_the_changelog():
+    version = tomllib.loads(FILES["Cargo.toml"].decode())["workspace"]["package"]["version"]
+    unreleased, _ = (ROOT / "CHANGELOG.md").read_text().split(f"\n## {version}\n")
+    steps = re.findall(r"(?ms)^### Upgrade steps.*?\n(.*?)(?=^#{2,3} |\Z)", unreleased)
+    steps = " ".join(" ".join(steps).split())
+    for name, step in BREAKS.items():
+        assert name in PROGRAMS, f"the release has no program {name}"
+        assert step.strip(), f"{name} needs an upgrade step"
+        assert step in steps, f"the upgrade steps since {version} lack that of {name}"
+
+
+def failure_of(program, folder):
+    """Returns why a program fails, or None. An example with released tests runs in these."""
+    path = OUTPUT / program.link
+    if not path.exists():
+        return path.with_suffix(".errors").read_text()
+    if not program.runs:
+        return None
+    command = [path]
+    released_tests = FILES["tests/examples.rs"].decode()
+    if program.is_example and (tests := re.findall(rf"\nfn ({path.name}\w*)\(\)", released_tests)):
+        command = [OUTPUT / "deps/examples", "--exact", *tests]
+    try:
+        ran = subprocess.run(
+            command,
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=TIMEOUT_SECONDS,
+        )
+    except subprocess.TimeoutExpired as expired:
+        return str(expired)
     output = (ran.stdout + ran.stderr).decode()
-    assert ran.returncode == 0, output
-    assert "test quickstart ... ok" in output
-    if "skipped: " in output:
-        pytest.skip(output.split("skipped: ")[1].splitlines()[0])
-
-
-def test_other_examples_succeed(release, tmp_path):
-    tested = (WORKSPACE / release / "tests/examples.rs").read_text()
-    others = {it.name for it in (OUTPUT / release / "examples").iterdir()}
-    others = {it for it in others if f'"{it}"' not in tested}
-    if not (WORKSPACE / release / "examples/node").exists():
-        # The example only starts the node, which is a product of its own in this release.
-        others.remove("node")
-    assert "raft_cluster" in others
-    for name in sorted(others):
-        subprocess.check_call([OUTPUT / release / "examples" / name], cwd=tmp_path)
-
-
-def test_valid_uses_of_the_macros_succeed(release):
-    programs = sorted((OUTPUT / release / "pass").iterdir())
-    assert len(programs) > 10
-    for program in programs:
-        subprocess.check_call([program])
+    assert "running 0 tests" not in output
+    return f"{output}\nexit status {ran.returncode}" if ran.returncode else None

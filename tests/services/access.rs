@@ -16,7 +16,7 @@ use blixard_rpc::{
     call::{Body, Request},
     codec::Codec,
     iroh_service,
-    method::MethodDescriptor,
+    schema::MethodDescriptor,
     transport::{
         grpc::{ClientTls, GrpcConnector, GrpcHandle, GrpcPeer, GrpcServer, ServerTls},
         iroh::{IrohConnector, IrohServer, SecretKey, ServerHandle},
@@ -307,7 +307,7 @@ async fn streams_end_when_the_reader_loses_its_role() {
     let mut kept = Vec::new();
     for caller in ["viewer", "admin"] {
         for (_, channel) in node.channels(caller).await {
-            let (chat, lines) = Streaming::channel(1);
+            let (chat, lines) = Streaming::strict_channel(1);
             chat.send("a".to_owned()).await.unwrap();
             let client = MineClient::new(channel.clone());
             let mut answers = soon(client.chat(&Context::background(), lines))
@@ -315,7 +315,7 @@ async fn streams_end_when_the_reader_loses_its_role() {
                 .unwrap();
             assert_eq!(soon(answers.next()).await.unwrap().unwrap(), "a");
             // The upload has no answer yet, and would have none until the client ends its stream.
-            let (upload, items) = Streaming::channel(1);
+            let (upload, items) = Streaming::strict_channel(1);
             upload.send("a".to_owned()).await.unwrap();
             let uploaded = tokio::spawn(async move { client.upload(items).await });
             soon(node.uploads.acquire()).await.unwrap().forget();
@@ -350,9 +350,9 @@ async fn streams_end_when_the_reader_loses_its_role() {
     for (mut events, mut answers, uploaded, chat, upload) in kept {
         chat.send("b".to_owned()).await.unwrap();
         assert_eq!(soon(answers.next()).await.unwrap().unwrap(), "b");
-        drop(upload);
+        upload.finish();
         assert_eq!(soon(uploaded).await.unwrap().unwrap(), 1);
-        drop(chat);
+        chat.finish();
         assert!(soon(answers.next()).await.is_none());
         let vms = VmsClient::new(node.channels("admin").await[0].1.clone());
         let created = vms.create("web".into(), nano(), Change::default());

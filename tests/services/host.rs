@@ -28,12 +28,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["images", folder, key] => {
             let endpoint = endpoint_of(key.parse()?).await;
-            let mut config = ImageConfig::new(folder).readers(|_| true);
+            let mut config = ImageConfig::new(folder).readers(|_| true).any_provider();
             config.keep_free_bytes = 0;
             let host = ImageHost::open(config, endpoint.clone()).await?;
             let router = Router::new().add(host.server());
             let node = iroh::protocol::Router::builder(endpoint)
-                .accept(ALPN, IrohServer::new(router.clone()))
+                .accept(ALPN, IrohServer::new(router.clone().allow_everyone()))
                 .accept(image::ALPN, host.protocol())
                 .spawn();
             // The test itself calls over gRPC, because these calls must survive that this process is suspended for a

@@ -10,7 +10,7 @@ use std::{
 };
 
 use blixard_harness::{folder::Folder, net::endpoint};
-use blixard_raft_cluster::kv::{Command, Kv};
+use blixard_node::replica::{Command, Kv};
 use blixard_raft_transport::{
     Member, Network, Transport, TransportConfig,
     openraft::{Clients, Cluster, OpenRaft, StateStore, StoreOptions, Types, open},
@@ -77,7 +77,7 @@ impl Node {
             .add(transport.server(Arc::new(inbound)))
             .add(reports.server());
         Self {
-            server: IrohServer::new(router).spawn(endpoint.clone()),
+            server: IrohServer::new(router.allow_everyone()).spawn(endpoint.clone()),
             endpoint,
             raft,
             _transport: transport,
@@ -381,7 +381,7 @@ async fn peers_are_watched_without_a_cluster() {
     let first = watch.next().await.unwrap().unwrap();
     assert_eq!((first.cluster, first.peers), (None, vec![]));
 
-    let server = IrohServer::new(router).spawn(here);
+    let server = IrohServer::new(router.allow_everyone()).spawn(here);
     let there = endpoint().await;
     let key = there.id();
     let connection = IrohConnector::new(there.clone());

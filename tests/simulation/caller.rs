@@ -33,6 +33,8 @@ pub struct Caller {
     pub close: Option<Close>,
     /// Whether the client has removed the server from its group.
     pub is_removed: bool,
+    /// Whether the channel leads to a gateway.
+    pub is_relayed: bool,
 }
 
 /// A call that has ended for its caller.

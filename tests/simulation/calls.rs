@@ -31,7 +31,13 @@ impl Caller {
             reply_bytes: size(),
             items: ledger.pick(&[1, 2, 4]),
             gap: MS * ledger.pick(&[0, 20]),
-            steps: Vec::from_iter(ledger.one_in(10).then_some(Step::Fail(Code::NotFound))),
+            steps: Vec::from_iter(ledger.one_in(6).then(|| {
+                ledger.pick(&[
+                    Step::Fail(Code::NotFound),
+                    Step::PassOnRefusal,
+                    Step::CallBackend,
+                ])
+            })),
             calls_back: (self.is_duplex && ledger.one_in(4)).then_some(0),
             cancel_after: ledger.one_in(12).then(|| MS * ledger.below(30) as u32),
             waits: ledger.one_in(6),
@@ -40,8 +46,15 @@ impl Caller {
                 .pick(&Shape::ANSWERED)
                 .taking(MS * ledger.pick(&[0, 0, 20, 300, 4000, 6000]))
         };
+        // Each repetition of a call would take its whole time again.
+        let is_slow_to_repeat = plan.may_repeat() && plan.duration() > SECOND / 10;
         let plan = Plan {
             deadline: Some(plan.duration() + SECOND * ledger.pick(&[2, 15, 15])),
+            steps: if is_slow_to_repeat {
+                Vec::new()
+            } else {
+                plan.steps
+            },
             ..plan
         };
         let is_closed =
@@ -52,6 +65,13 @@ impl Caller {
         if let Err(status) = &call.result {
             let is_planned = matches!(status.code(), Code::NotFound | Code::Cancelled)
                 && status.message() == "as planned"
+                || call
+                    .plan
+                    .steps
+                    .iter()
+                    .any(|step| *step != Step::Fail(Code::NotFound))
+                    && status.code() == Code::Unavailable
+                    && !call.runs.is_empty()
                 || is_large && status.code() == Code::ResourceExhausted;
             // A handler passes on the refusal of its call back. That has the code `FAILED_PRECONDITION` if its connection has ended.
             let is_passed_on = call.plan.calls_back.is_some()
@@ -61,16 +81,16 @@ impl Caller {
             } else {
                 status
             };
-            let has_cause = faults.iter().any(|it| {
-                it.explains(
-                    status,
-                    !status.was_accepted()
-                        || self.waits
-                        || call.plan.waits
-                        || call.plan.may_repeat(),
-                    ledger.elapsed(),
-                    &ledger.settings,
-                )
+            // A relay hides that its server has refused a call, because the caller must not send it again.
+            let hidden = self.is_relayed.then(|| status.clone().with_not_accepted());
+            let has_cause = hidden.iter().chain([status]).any(|status| {
+                let waits = !status.was_accepted()
+                    || self.waits
+                    || call.plan.waits
+                    || call.plan.may_repeat();
+                faults
+                    .iter()
+                    .any(|fault| fault.explains(status, waits, ledger.elapsed(), &ledger.settings))
             });
             // A dual channel follows its service only with the requests that it has kept.
             let is_beyond_replay = status.metadata().get("blixard-carried-by").is_some()
@@ -111,8 +131,7 @@ impl Caller {
             self.posted.lock().unwrap().push(id);
             ids.push(id);
         }
-        // A balanced call that is sent again goes to any member.
-        if self.to.len() == 1 && ledger.one_in(2) {
+        if ledger.one_in(2) {
             self.clone().flush(false).await;
             let is_unreported = self.posted.lock().unwrap().contains(&ids[0])
                 && self
@@ -314,7 +333,7 @@ impl Caller {
         faults
     }
 
-    fn is_calm(&self, since: Duration) -> bool {
+    pub fn is_calm(&self, since: Duration) -> bool {
         self.faults(since).is_empty()
     }
 }

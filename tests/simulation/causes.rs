@@ -28,6 +28,8 @@ pub enum Kind {
         fails: bool,
         reports: bool,
     },
+    /// A layer of the server refuses some calls, and takes the next ones.
+    Flaky,
     /// The service has left a transport, and the client cannot follow.
     Moved,
     Revoked,
@@ -63,12 +65,16 @@ impl Trouble {
                 Code::Unavailable,
                 _,
             )
-            | (Kind::Moved | Kind::Locked | Kind::SlowLink, Code::Unavailable, false)
+            | (
+                Kind::Moved | Kind::Locked | Kind::SlowLink | Kind::Flaky,
+                Code::Unavailable,
+                false,
+            )
             | (Kind::Revoked, Code::PermissionDenied, _)
             | (Kind::Closed, Code::FailedPrecondition, _) => true,
             // A dual channel has left its silent side, and cannot repeat the requests.
             (Kind::Silence | Kind::SlowLink, Code::Unavailable, _)
-                if status.message().contains("too long to be sent again") =>
+                if status.message().contains("its request stream is too long") =>
             {
                 true
             }
@@ -82,6 +88,7 @@ impl Trouble {
                 | Kind::Revoked
                 | Kind::Closed
                 | Kind::Moved
+                | Kind::Flaky
                 | Kind::Sick { fails: true, .. },
                 Code::DeadlineExceeded,
                 _,
@@ -107,6 +114,7 @@ impl Trouble {
                     backoff + SECOND
                 }
                 Kind::Sick { .. } | Kind::Moved => 100 * MS,
+                Kind::Flaky => 2 * SECOND,
             }
     }
 

@@ -116,6 +116,14 @@ fn fails<T>(result: Result<T>, code: Code, text: &str) {
         status.code() == code && status.message().contains(text),
         "{status}"
     );
+    let chain = std::iter::successors(Some(&status as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let texts = Vec::from_iter(chain.map(ToString::to_string));
+    assert!(
+        texts.windows(2).all(|pair| pair[0] != pair[1]),
+        "an error repeats its cause: {texts:?}"
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::{
     plan::Step,
     service::pause,
     settings::MS,
+    stranger::is_stranger,
 };
 
 #[iroh_service]
@@ -68,7 +69,31 @@ impl Door for Guard {
 
 impl Authorizer for Guard {
     async fn authorize(&self, caller: &Caller<'_>) -> Result<()> {
-        let (ledger, session, path) = (&self.0, caller.session()?, caller.path());
+        if is_stranger(&self.0, caller.peer()) {
+            return Err(Status::permission_denied("a stranger"));
+        }
+        // The server only asks whether it may list a connection. No handler follows.
+        if caller.is_question() {
+            return Ok(());
+        }
+        let (ledger, path) = (&self.0, caller.path());
+        // The connection can end while a call waits in a layer.
+        if caller
+            .session()
+            .is_err_and(|it| it.code() == blixard_rpc::Code::Unavailable)
+        {
+            return Ok(());
+        }
+        let Ok(session) = caller.session() else {
+            // The trial `inheritance` passes a call on to the same method, which makes it a forwarded call.
+            let is_passed_on =
+                path.ends_with("Talk") && caller.metadata().get("traceparent").is_some();
+            let is_relayed = ledger.settings.is_mixed && caller.metadata().get("relayed").is_some();
+            ledger.check(is_passed_on || is_relayed, || {
+                format!("9: {path} has no session")
+            });
+            return Ok(());
+        };
         let is_open = !ledger.settings.has_logins || path.contains("Inspect");
         let is_complete = session.get::<Admitted>().is_some()
             && (is_open || path.starts_with("/Door") || session.get::<LoggedIn>().is_some());

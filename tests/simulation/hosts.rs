@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, future::pending, panic::catch_unwind};
 
-use blixard_rpc::{Router, Status, connect, runner::RunnerConfig, serve, spawn, testing::simulate};
+use blixard_rpc::{
+    ConnectClient as _, Router, Status, connect, runner::ServerConfig, serve, spawn,
+    testing::simulate,
+};
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
 use crate::{
@@ -113,7 +116,7 @@ fn work_that_the_seed_cannot_repeat_is_reported() {
 #[test]
 fn a_server_from_a_configuration_is_simulated_and_admits() {
     simulate(1, async |sim| {
-        let config = RunnerConfig::parse(
+        let config = ServerConfig::parse(
             "mode = 'dual'\n[iroh]\nrelays = 'none'\n[grpc]\nlisten = '127.0.0.1:80'",
             "HUB",
             [],
@@ -146,5 +149,17 @@ fn a_server_from_a_configuration_is_simulated_and_admits() {
         }
         running.shutdown(SECOND).await;
         Ok(())
+    });
+}
+
+#[test]
+fn a_server_that_waits_for_a_signal_serves() {
+    simulate(1, async |sim| {
+        let hub = sim.host("hub");
+        let server = hub.run(serve(desk()).spawn()).await?;
+        let client = DeskClient::connect(server.ticket());
+        hub.spawn(server.until_signal());
+        sleep(SECOND).await;
+        client.await?.wait(1).await
     });
 }

@@ -16,6 +16,7 @@ use crate::{
     causes::{Kind, Trouble, effective},
     plan::{Plan, Step},
     settings::Settings,
+    versions::{Record, Version},
 };
 
 /// Index of a host. Servers come first.
@@ -49,6 +50,9 @@ pub struct Facts {
     pub dismissed: BTreeMap<(Node, Node), Duration>,
     /// Time since which a server (second) has revoked a client (first), or `None` after that has ended.
     pub revoked: BTreeMap<(Node, Node), Option<Duration>>,
+    /// What the current run of each node serves, and its limit on the calls of a connection.
+    pub versions: BTreeMap<Node, Version>,
+    pub limits: BTreeMap<Node, u32>,
     pub violations: Vec<String>,
 }
 
@@ -75,6 +79,9 @@ pub struct Call {
     pub produced: usize,
     /// Whether its caller was told that no handler has seen it.
     pub is_refused: bool,
+    /// For a call between versions: its values, and the version whose handler has run.
+    pub record: Record,
+    pub taken_by: Option<Version>,
 }
 
 /// One run of a handler.
@@ -170,13 +177,17 @@ impl Ledger {
             .count()
     }
 
-    /// Returns whether these calls have begun in their order on each node.
+    /// Returns whether these calls have begun in their order, on whichever nodes.
     pub fn are_in_order(&self, ids: &[u64]) -> bool {
-        (0..self.hosts.len()).all(|node| {
-            ids.iter()
-                .flat_map(|it| self.runs(*it))
-                .filter(|it| it.node == node)
-                .is_sorted_by_key(|it| it.rank)
+        ids.iter()
+            .flat_map(|id| self.runs(*id))
+            .is_sorted_by_key(|run| run.rank)
+    }
+
+    /// Returns whether a layer of this node refuses some calls.
+    pub fn is_flaky(&self, node: Node) -> bool {
+        self.facts().troubles.iter().any(|trouble| {
+            trouble.kind == Kind::Flaky && trouble.nodes[0] == node && trouble.ended.is_none()
         })
     }
 

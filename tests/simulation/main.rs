@@ -11,7 +11,9 @@
 mod caller;
 mod calls;
 mod causes;
+mod crowd;
 mod fleet;
+mod gateway;
 mod guard;
 mod hooks;
 mod hosts;
@@ -27,7 +29,9 @@ mod script;
 mod service;
 mod settings;
 mod silence;
+mod stranger;
 mod trials;
+mod versions;
 
 use std::{
     env,

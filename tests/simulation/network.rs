@@ -11,12 +11,14 @@ use blixard_rpc::{
         conformance::{self, Connected, Queued},
         simulate,
     },
-    transport::{grpc, iroh},
 };
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::settings::SECOND;
+
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+const STREAM_WINDOW_BYTES: usize = 512 << 10;
 
 #[iroh_service]
 pub trait Echo {
@@ -53,14 +55,14 @@ fn conform(codec: Codec) {
             let connected = async |router: Router| {
                 let server = sim
                     .host("server")
-                    .run(serve(router).grpc("server:80").spawn())
+                    .run(serve(router).bind("server:0").grpc("server:80").spawn())
                     .await
                     .unwrap();
                 let (target, window) = match codec {
-                    Codec::Postcard => (server.ticket(), iroh::STREAM_WINDOW_BYTES as usize),
+                    Codec::Postcard => (server.ticket(), STREAM_WINDOW_BYTES),
                     Codec::Protobuf => (
                         server.grpc_url().unwrap(),
-                        grpc::STREAM_WINDOW_BYTES as usize + grpc::SEND_BUFFER_BYTES,
+                        STREAM_WINDOW_BYTES + SEND_BUFFER_BYTES,
                     ),
                 };
                 let channel = connect(target).await.unwrap();
@@ -86,7 +88,12 @@ fn each_fault_has_its_effect_on_both_transports() {
         simulate(1, async |sim| {
             let (here, there) = (sim.host("test"), sim.host("server"));
             let server = there
-                .run(serve(EchoServer::new(Mirror)).grpc("server:80").spawn())
+                .run(
+                    serve(EchoServer::new(Mirror))
+                        .bind("server:0")
+                        .grpc("server:80")
+                        .spawn(),
+                )
                 .await?;
             let client = EchoClient::connect(if is_grpc {
                 "http://server".to_owned()

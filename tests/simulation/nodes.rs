@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use blixard_rpc::middleware::{CallPolicy, MethodPolicy};
 use blixard_rpc::{
-    Channel, Group, Layer as _, Router, SizeLimits,
+    Channel, Group, Layer as _, Router, SizeLimits, Status,
     call::Request,
     connect,
     middleware::{Allow, Authorize, FromTower, Measure, Next, Retry, Trace, from_fn, from_tower},
@@ -19,11 +19,13 @@ use tokio::time::{sleep, timeout};
 use tower::timeout::TimeoutLayer;
 
 use crate::{
+    crowd,
     guard::{DoorServer, Guard, log_in},
     ledger::{Ledger, Node},
     script::ScriptedServer,
     service::{HealthServer, WorkServer, Worker, pause},
-    settings::{MS, SECOND},
+    settings::{MS, SECOND, Settings},
+    versions,
 };
 
 /// The ids of the one-way calls to a destination that no flush has covered.
@@ -59,7 +61,12 @@ impl Server {
         });
         let guard = Guard(ledger.clone(), node);
         ledger.facts().moved.remove(&node);
-        let [iroh, grpc] = [(); 2].map(|()| Arc::clone(&ledger.settings));
+        let mut own = Settings::clone(&ledger.settings);
+        if own.is_mixed {
+            own.max_calls = ledger.pick(&crowd::LIMITS);
+        }
+        ledger.facts().limits.insert(node, own.max_calls);
+        let [iroh, grpc] = [own.clone(), own];
         ledger
             .facts()
             .revoked
@@ -302,6 +309,10 @@ pub fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
         .add(HealthServer::new(worker.clone()))
         .add(ScriptedServer::new(worker.clone()))
         .add(WorkServer::new(worker));
+    router = versions::serve(router, ledger, node);
+    if settings.is_mixed {
+        router = router.layer(flaky(ledger.clone(), node));
+    }
     router = settings
         .limit
         .clone()
@@ -329,6 +340,21 @@ pub fn router(ledger: &Ledger, node: Node, metrics: &Metrics) -> Router {
         .fold(router, Router::compress)
         .layer(Measure::server(metrics))
         .limits(sizes(ledger, node))
+}
+
+/// Returns the layer of [`Kind::Flaky`](crate::causes::Kind::Flaky).
+fn flaky(ledger: Ledger, node: Node) -> impl blixard_rpc::Layer {
+    from_fn(move |request: Request, next: Next| {
+        let refuses = request.method.path().starts_with("/Work/")
+            && ledger.is_flaky(node)
+            && ledger.one_in(4);
+        async move {
+            if refuses {
+                return Err(Status::unavailable("not now").with_not_accepted());
+            }
+            next.run(request).await
+        }
+    })
 }
 
 fn sizes(ledger: &Ledger, node: Node) -> SizeLimits {

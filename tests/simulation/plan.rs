@@ -68,6 +68,8 @@ pub enum Step {
     PushBack(i64),
     /// Returns the refusal of a call of its own.
     PassOnRefusal,
+    /// Calls a backend that is down, and returns the error.
+    CallBackend,
     Hang,
     Panic,
 }

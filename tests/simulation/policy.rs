@@ -84,6 +84,7 @@ fn check(config: &Value, is_upload: bool, script: Script, expected: (Code, u64))
             let (seen, mut targets) = (Arc::default(), Vec::new());
             for number in 0..3 {
                 let serving = serve(StoreServer::new(Member(number, script, Arc::clone(&seen))))
+                    .bind("any:0")
                     .grpc(format!("m{number}:80"));
                 let server = sim.host(&format!("m{number}")).run(serving.spawn()).await?;
                 targets.push(if seed % 2 == 0 {
@@ -186,6 +187,13 @@ fn an_invalid_config_names_its_field() {
         let status = CallPolicy::from_json(&config.to_string()).unwrap_err();
         assert!(status.message().contains(&format!(" {path}: ")), "{status}");
     }
+    // Each name gets a copy of the codes, so repeated codes must not be kept.
+    let with_codes = |count| {
+        let mut config = retrying();
+        config["methodConfig"][1]["retryPolicy"]["retryableStatusCodes"] = json!(vec![14; count]);
+        CallPolicy::from_json(&config.to_string()).unwrap()
+    };
+    assert_eq!(with_codes(1000), with_codes(1));
     let repeated = CallPolicy::from_json(r#"{"methodConfig": [{"name": [{}], "name": []}]}"#);
     assert!(repeated.unwrap_err().message().contains("twice"));
     let policy = CallPolicy::from_json(&format!(

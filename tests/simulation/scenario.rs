@@ -14,6 +14,7 @@ use crate::{
     caller::Caller,
     calls::All,
     causes::{Kind, Trouble},
+    gateway::Gateway,
     ledger::{Hook, Ledger, Node},
     nodes::{Client, Server, Style, finish, layered, members},
     plan::Step,
@@ -26,6 +27,7 @@ pub async fn run(sim: Simulation) -> Ledger {
         servers,
         clients,
         max_calls: 16,
+        is_mixed: true,
         is_quiet: sim.random(0..8) == 0,
         ..Settings::draw(&sim)
     };
@@ -34,6 +36,7 @@ pub async fn run(sim: Simulation) -> Ledger {
         ledger: ledger.clone(),
         servers: Vec::new(),
         clients: Vec::new(),
+        gateways: Vec::new(),
         subscriptions: Vec::new(),
         repairs: Vec::new(),
         frozen: Vec::new(),
@@ -45,6 +48,11 @@ pub async fn run(sim: Simulation) -> Ledger {
         it.clients
             .push(Client::start(&ledger, node, ledger.pick(&Style::ALL), &it.servers).await);
     }
+    for (node, client) in (ledger.servers..).zip(&it.clients) {
+        it.gateways
+            .push(Gateway::start(&ledger, node, client.channel.clone()).await);
+    }
+    it.crowd().await;
     sleep(SECOND).await;
     for _ in 0..ledger.random(1..3) {
         it.work().await;
@@ -64,6 +72,7 @@ pub async fn run(sim: Simulation) -> Ledger {
             .max();
         sleep(ends.unwrap_or_default().saturating_sub(ledger.elapsed()) + 4 * SECOND).await;
     }
+    it.crowd().await;
     it.work().await;
     it.end().await;
     ledger
@@ -73,6 +82,7 @@ struct Scenario {
     ledger: Ledger,
     servers: Vec<Server>,
     clients: Vec<Client>,
+    gateways: Vec<Option<Gateway>>,
     subscriptions: Vec<(Node, JoinHandle<()>)>,
     /// Record the ends of the current faults.
     repairs: Vec<Box<dyn FnOnce()>>,
@@ -89,14 +99,17 @@ impl Scenario {
             let caller = if is_reverse {
                 self.reverse(at)
             } else {
-                self.forward(at)
+                self.relayed(at).unwrap_or_else(|| self.forward(at))
             };
             let (from, group) = (
                 caller.from,
-                self.clients[at].group.clone().filter(|_| !is_reverse),
+                self.clients[at]
+                    .group
+                    .clone()
+                    .filter(|_| !is_reverse && !caller.is_relayed),
             );
             let host = &ledger.hosts[from];
-            match (ledger.below(14), group) {
+            match (ledger.below(17), group) {
                 (0 | 1, _) => drop(host.spawn(caller.post())),
                 (2 | 3, _) => drop(host.spawn(caller.flush(false))),
                 (4, _) if self.subscriptions.len() < 4 => {
@@ -107,6 +120,8 @@ impl Scenario {
                 (6, _) if is_reverse => drop(
                     host.spawn(caller.broadcast(All::Agents(self.servers[from].peers.clone()))),
                 ),
+                (7 | 8, _) => drop(host.spawn(caller.call_versions())),
+                (9, _) => self.intrude(at),
                 _ => drop(host.spawn(caller.call())),
             }
             sleep(Duration::from_millis(
@@ -135,7 +150,61 @@ impl Scenario {
             is_duplex: client.style.offers(),
             close: client.close.clone(),
             is_removed: false,
+            is_relayed: false,
         }
+    }
+
+    fn relayed(&self, at: usize) -> Option<Caller> {
+        let gateway = self.gateways[at]
+            .as_ref()
+            .filter(|_| self.ledger.one_in(2))?;
+        let (channel, waits) = layered(
+            &self.ledger,
+            gateway.channel.clone(),
+            &self.clients[at].metrics,
+        );
+        Some(Caller {
+            channel,
+            waits,
+            posted: gateway.posted.clone(),
+            is_duplex: false,
+            is_relayed: true,
+            ..self.forward(at)
+        })
+    }
+
+    /// Sometimes fills the connections of a client, when its other calls have ended.
+    async fn crowd(&self) {
+        let (ledger, at) = (&self.ledger, self.ledger.below(self.clients.len()));
+        if !ledger.one_in(4) {
+            return;
+        }
+        while ledger.running() > 0 {
+            sleep(SECOND).await;
+        }
+        let caller = self.forward(at);
+        ledger.hosts[caller.from]
+            .spawn(caller.crowd())
+            .await
+            .unwrap();
+    }
+
+    /// Lets the stranger try a server of this client, which has a rule, or its gateway, which needs the secret of its ticket.
+    fn intrude(&self, at: usize) {
+        let (ledger, server) = (&self.ledger, self.ledger.pick(&self.clients[at].servers));
+        let mut targets = vec![
+            self.servers[server].ticket.clone(),
+            format!("http://server{server}:80"),
+        ];
+        targets.extend(
+            self.gateways[at]
+                .iter()
+                .filter_map(|gateway| gateway.address.clone()),
+        );
+        let intrusion = self
+            .forward(at)
+            .intrude(ledger.pick(&targets), self.servers[server].peers.clone());
+        ledger.host("stranger").spawn(intrusion);
     }
 
     fn reverse(&self, at: usize) -> Caller {
@@ -159,6 +228,7 @@ impl Scenario {
             is_duplex: true,
             close: client.close.clone(),
             is_removed: !client.servers.contains(&from),
+            is_relayed: false,
         }
     }
 
@@ -169,7 +239,7 @@ impl Scenario {
         let pair @ [node, _] = ledger.pick(&[[client, server], [server, client]]);
         let [one, other] = pair.map(|it| &ledger.hosts[it]);
         let is_awake = !pair.iter().any(|it| self.frozen.contains(it));
-        match ledger.below(18) {
+        match ledger.below(20) {
             kind @ 0..=4 => {
                 match kind {
                     0 | 1 => self.lasting(pair, Kind::Silence),
@@ -239,6 +309,12 @@ impl Scenario {
                 ledger.trouble(pair, Kind::Reset)();
                 ledger.reset(one, other);
             }
+            17 | 18 => {
+                ledger.note(format!("server{server} refuses some calls"));
+                self.lasting([server; 2], Kind::Flaky);
+                ledger.hosts[client]
+                    .spawn(self.relayed(at).unwrap_or_else(|| self.forward(at)).post());
+            }
             _ if is_awake => self.regroup(at),
             _ => {}
         }
@@ -264,6 +340,7 @@ impl Scenario {
             Some(at) => {
                 let client =
                     Client::start(ledger, node, self.clients[at].style, &self.servers).await;
+                self.gateways[at] = Gateway::start(ledger, node, client.channel.clone()).await;
                 let crashed = std::mem::replace(&mut self.clients[at], client);
                 // A hub to which the agent does not return keeps the old connection until the limit of silence.
                 let is_left =
@@ -413,6 +490,11 @@ impl Scenario {
             sleep(60 * SECOND).await;
             self.inspect(&self.servers[ledger.below(ledger.servers)])
                 .await;
+        }
+        for (node, gateway) in (ledger.servers..).zip(&mut self.gateways) {
+            if let Some(gateway) = gateway.take() {
+                ledger.hosts[node].run(gateway.serving.shutdown()).await;
+            }
         }
         for at in 0..self.clients.len() {
             self.check_states(at).await;

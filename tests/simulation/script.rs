@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blixard_rpc::{Context, Result, Streaming, dispatch::BoxFuture, iroh_service};
+use blixard_rpc::{BoxFuture, Context, Result, Streaming, iroh_service};
 
 use crate::{ledger::Ledger, service::Worker};
 

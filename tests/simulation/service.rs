@@ -10,6 +10,7 @@ use crate::{
     ledger::{Ledger, Node, Run},
     plan::{Plan, Step},
     settings::{MS, SECOND},
+    stranger::STRANGER,
 };
 
 #[message]
@@ -102,6 +103,9 @@ impl Worker {
         });
         ledger.check(dismissed.is_none_or(|at| now < at + 5 * SECOND), || {
             format!("4: a dismissed server has started call {id}")
+        });
+        ledger.check(![from, *node].contains(&STRANGER), || {
+            format!("14: call {id} involves a stranger")
         });
         ledger.check(revoked.is_none(), || {
             format!("9: a revoked client has started call {id}")
@@ -200,6 +204,10 @@ impl Running {
                 .append_raw("grpc-retry-pushback-ms".into(), ms.to_string().into())
                 .unwrap(),
             Step::PassOnRefusal => status = status.with_not_accepted(),
+            Step::CallBackend => {
+                let backend = blixard_rpc::connect("http://no-such-host").lazy().await?;
+                WorkClient::new(backend).ping(&self.cx, 0).await?;
+            }
             Step::Hang => std::future::pending().await,
             Step::Panic => std::panic::resume_unwind(Box::new("as planned")),
         }

@@ -5,12 +5,11 @@ use std::time::Duration;
 use blixard_rpc::{
     NetworkConfig, PoolConfig, Router,
     call::Encoding,
-    link::LivenessConfig,
     middleware::{Deadline, Limit},
     testing::Simulation,
     transport::{
         grpc::{GrpcConfig, GrpcServer},
-        iroh::{AcceptConfig, IrohServer},
+        iroh::{AcceptConfig, IrohServer, LivenessConfig},
     },
 };
 
@@ -37,6 +36,8 @@ pub struct Settings {
     pub pool: PoolConfig,
     /// Calls of one connection. With a low limit, a few calls fill it.
     pub max_calls: u32,
+    /// Whether this is a mixed scenario. Each run of a server then draws its own `max_calls`.
+    pub is_mixed: bool,
     pub server_calls: usize,
     pub peer_calls: usize,
     pub connections: usize,
@@ -72,6 +73,7 @@ impl Settings {
             max_silence: 75 * SECOND,
             pool: PoolConfig::default(),
             max_calls: if one_in(2) { 32 } else { 1024 },
+            is_mixed: false,
             server_calls: 10_000,
             peer_calls: 10_000,
             connections: 1000,

@@ -32,7 +32,9 @@ fn calls_survive_a_silence_up_to_the_limit() {
         for (is_grpc, before) in [(false, 1), (true, 1), (true, 19), (true, 39)] {
             println!("{limit:?} {outage} {is_grpc} {before}");
             simulate(0, async |sim| {
-                let serving = serve(SleeperServer::new(Handler)).grpc("server:80");
+                let serving = serve(SleeperServer::new(Handler))
+                    .bind("server:0")
+                    .grpc("server:80");
                 let serving = limit
                     .into_iter()
                     .fold(serving, |it, limit| it.max_silence(limit * SECOND));

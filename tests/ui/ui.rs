@@ -28,8 +28,8 @@ macro_rules! valid_programs {
 valid_programs! {
     arguments attributes automock colliding_names conditional_methods context default_bodies empty
     evolved facade generic_over_the_trait hygiene inside_a_function many_methods
-    messages other_names own_deref own_error rpc_error serde services_that_call_each_other shapes
-    values visibility
+    messages nested_versions other_names own_error packed rpc_error serde
+    services_that_call_each_other shapes values visibility
 }
 
 // Each file is also a program of its own, in which this module is at the root.

@@ -10,10 +10,7 @@ use blixard_bench::{
     lab::{self, Nat, Site, wire::Link},
     median, quantile,
 };
-use blixard_rpc::{
-    NetworkConfig, connect, serve,
-    transport::grpc::{ClientTls, STREAM_WINDOW_BYTES},
-};
+use blixard_rpc::{NetworkConfig, connect, serve, transport::grpc::ClientTls};
 use tokio::{
     runtime::Runtime,
     task::JoinSet,
@@ -29,6 +26,8 @@ use crate::{
     stacks::{BenchClient, OursGrpc, Tonic, router},
     tls::{self, Secrets},
 };
+
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// Runs `peers far`.
 pub(crate) fn run(args: &[&str]) -> Outcome<()> {

@@ -2,7 +2,7 @@
 
 use std::{hint::black_box, time::Instant};
 
-use blixard_rpc::{Message, Router, call::Codec, message};
+use blixard_rpc::{Message, Router, codec::Codec, message};
 use bytes::{Bytes, BytesMut};
 
 use crate::{

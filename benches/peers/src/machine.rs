@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::LazyLock};
 
-use blixard_rpc::{Message as _, call::Codec, message};
+use blixard_rpc::{Message as _, codec::Codec, message};
 
 use crate::Outcome;
 

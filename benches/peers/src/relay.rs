@@ -182,8 +182,14 @@ async fn commands() -> Outcome<()> {
 
 /// Starts `proxy` and `expose` of a program in front of a server. Returns both processes, and the address of the proxy.
 async fn relay(program: fn() -> Outcome<Command>, server: &str) -> Outcome<([Child; 2], String)> {
-    let (expose, ticket) =
-        start(program()?.args(["expose", server, "--bind", "127.0.0.1:0"])).await?;
+    let (expose, ticket) = start(program()?.args([
+        "expose",
+        server,
+        "--bind",
+        "127.0.0.1:0",
+        "--allow-everyone",
+    ]))
+    .await?;
     let (proxy, url) = start(program()?.args(["proxy", &ticket, "--listen", "0"])).await?;
     Ok(([proxy, expose], url))
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use blixard_bench::quantile;
-use blixard_raft_cluster::kv::Command;
+use blixard_node::replica::Command;
 use blixard_rpc::runner::Mode;
 use futures_util::future::try_join_all;
 use rustix::time::{ClockId, clock_gettime};

@@ -11,7 +11,8 @@ use std::{
 };
 
 use blixard_harness::folder::Folder;
-use blixard_raft_cluster::{kv::Kv, layout::Layout, node};
+use blixard_node::{layout::Layout, replica::Kv};
+use blixard_raft_cluster::node;
 use blixard_raft_transport::{
     Appends, Ask, Engine, Event, MemberId, RaftMessage, ReceivedSnapshot, SendError, Transport,
     TransportConfig,
@@ -113,7 +114,10 @@ impl Sites {
 
 impl Site {
     pub(crate) fn serve<E: Engine>(self, engine: Arc<E>) -> Outcome<Running> {
-        let router = Router::new().add(self.transport.server(engine));
+        let members = blixard_rpc::middleware::Authorize::new(self.transport.members_only());
+        let router = Router::new()
+            .add(self.transport.server(engine))
+            .layer(members);
         Ok(ServiceRunner::new(router, Mode::Dual)
             .iroh(self.endpoint, IrohServer::new)
             .grpc(self.listener, |router| {

@@ -4,10 +4,9 @@ use std::{env, sync::Arc, time::Duration};
 
 use blixard_bench::quantile;
 use blixard_harness::folder::Folder;
+use blixard_node::{layout::Layout, replica::api::Node as _};
 use blixard_raft_cluster::{
-    api::Node as _,
     client::Client,
-    layout::Layout,
     load::Load,
     process::Processes,
     show::{applied, check, elected},

@@ -12,6 +12,7 @@ use super::{
     node::Node,
     nodes::{ClusterArgs, NodeArgs},
     transport::Transport,
+    trash::Trash,
     vm::Vm,
 };
 use crate::{error::Result, output::Output};
@@ -41,6 +42,14 @@ pub(crate) enum ClusterCommand {
         scope: NodeArgs,
         #[command(subcommand)]
         command: Image,
+    },
+    /// List, bring back and purge what the nodes have set aside
+    #[command(after_help = "Examples:\n  blixard trash ls --cluster demo")]
+    Trash {
+        #[command(flatten)]
+        scope: NodeArgs,
+        #[command(subcommand)]
+        command: Trash,
     },
     /// List and change the members of a cluster
     Member(MemberCommand),
@@ -84,6 +93,11 @@ impl ClusterCommand {
                     .await
             }
             Self::Image { scope, command } => {
+                scope
+                    .with(output, async |nodes| command.run(nodes).await)
+                    .await
+            }
+            Self::Trash { scope, command } => {
                 scope
                     .with(output, async |nodes| command.run(nodes).await)
                     .await

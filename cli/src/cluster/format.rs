@@ -1,6 +1,10 @@
 //! Messages, sizes and times in arguments and in the output.
 
-use std::{fmt::Debug, sync::LazyLock, time::SystemTime};
+use std::{
+    fmt::Debug,
+    sync::LazyLock,
+    time::{Duration, SystemTime},
+};
 
 use blixard_rpc::{
     Message, Status,
@@ -24,6 +28,7 @@ pub(super) fn to_json(name: &str, node: u64, message: &impl Message) -> Result<V
             VmsService::descriptor(),
             ImagesService::descriptor(),
             NodeHealthService::descriptor(),
+            blixard_node::control::ControlService::descriptor(),
         ])
     });
     let descriptor = POOL
@@ -86,11 +91,18 @@ pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
 
 /// Returns the time that has passed, in its largest unit.
 pub(super) fn age(time: Option<SystemTime>) -> String {
-    match time.map(|it| it.elapsed().unwrap_or_default().as_secs()) {
-        None => "-".to_owned(),
-        Some(seconds @ ..120) => format!("{seconds}s"),
-        Some(seconds @ 120..7200) => format!("{}m", seconds / 60),
-        Some(seconds @ 7200..172_800) => format!("{}h", seconds / 3600),
-        Some(seconds) => format!("{}d", seconds / 86_400),
+    time.map_or_else(
+        || "-".to_owned(),
+        |it| span(it.elapsed().unwrap_or_default()),
+    )
+}
+
+/// Returns a duration in its largest unit.
+pub(super) fn span(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ 120..7200 => format!("{}m", seconds / 60),
+        seconds @ 7200..172_800 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
     }
 }

@@ -1,5 +1,6 @@
 //! `blixard image`.
 
+use blixard_node::admin::consent::confirm;
 use blixard_rpc::{Channel, Status};
 use blixard_services::{
     cluster::{ClusterAdmin as _, ClusterAdminClient},
@@ -7,6 +8,7 @@ use blixard_services::{
         self, GetEvent, ImageFormat, ImageState, Images as _, ImagesClient, Progress, Provider,
         ShareEvent,
     },
+    loss::Action,
 };
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -14,7 +16,7 @@ use serde_json::json;
 
 use super::{
     format::{print_list, size, to_json, word},
-    nodes::{Nodes, of_node},
+    nodes::{Nodes, failure, of_node},
 };
 use crate::{
     error::{Error, Result},
@@ -23,7 +25,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Image {
-    /// Make a file in the image folder of a node an image; the file must not change afterwards
+    /// Copy a file in the image folder of a node into its store, as an image
     #[command(after_help = "Examples:\n  blixard image share debian debian-13.qcow2 --node 1")]
     Share {
         /// Name of the image
@@ -33,6 +35,9 @@ pub(crate) enum Image {
         /// Format of the file [default: qcow2 if its name ends with .qcow2, otherwise raw]
         #[arg(long, value_parser = ["raw", "qcow2"])]
         format: Option<String>,
+        /// Share even if a node does not answer, which may have other content under the name
+        #[arg(long)]
+        allow_partial: bool,
     },
     /// Make nodes fetch an image from the nodes that have it
     #[command(
@@ -45,12 +50,12 @@ pub(crate) enum Image {
     /// List images
     #[command(after_help = "Examples:\n  blixard image ls")]
     Ls,
-    /// Remove an image from one node; a shared file stays
+    /// Move an image from one node to its trash; the file from which it was shared stays
     #[command(after_help = "Examples:\n  blixard image rm debian --node 2")]
     Rm {
         /// Name of the image
         name: String,
-        /// Also delete the only copy of a fetched image
+        /// Also remove the only copy in the cluster, and do not ask
         #[arg(long)]
         force: bool,
     },
@@ -59,7 +64,27 @@ pub(crate) enum Image {
 impl Image {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         match self {
-            Self::Share { name, file, format } => {
+            Self::Share {
+                name,
+                file,
+                format,
+                allow_partial,
+            } => {
+                // The node itself compares the name with the members that answer.
+                if !allow_partial
+                    && let Err(error) = nodes
+                        .all()
+                        .ask(async |it| describe(it, &name).await)
+                        .await?
+                        .complete()
+                {
+                    return Err(Error::new(
+                        error.exit,
+                        format!(
+                            "a node that does not answer may have another image named {name:?}; add --allow-partial to accept that"
+                        ),
+                    ));
+                }
                 let is_qcow2 = format.map_or_else(|| file.ends_with(".qcow2"), |it| it == "qcow2");
                 share(
                     nodes,
@@ -96,21 +121,16 @@ impl Image {
                     .await?
                     .only("image", &name)?;
                 // The node itself refuses an image that is in use.
-                if !force
-                    && image.file.is_empty()
-                    && image.used_by.is_empty()
-                    && nodes
-                        .admin
-                        .last_images(node)
-                        .await?
-                        .iter()
-                        .filter(|it| it.hash == image.hash)
-                        .count()
-                        == 1
-                {
-                    return Err(Error::failed(format!(
-                        "node {node} has the only copy of the image {name}: add --force to delete it; nothing was changed"
-                    )));
+                if !force && image.used_by.is_empty() {
+                    confirm(
+                        &nodes
+                            .admin
+                            .losses(node, Action::RemoveImage(name.clone()))
+                            .await,
+                        force,
+                        "--force",
+                    )
+                    .map_err(failure)?;
                 }
                 ImagesClient::new(nodes.channel(node))
                     .remove(image.name, image.hash)
@@ -194,10 +214,7 @@ async fn get(nodes: &Nodes, name: &str) -> Result<()> {
             ImagesClient::new(nodes.channel(node)),
             Transfer::new(nodes.output, node),
         );
-        if ids.contains(&node) {
-            transfer.finish(&describe(nodes.channel(node), name).await?)?;
-            continue;
-        }
+        // A node that has the image verifies its copy, and fetches a damaged one again.
         let events = images
             .get(
                 name.to_owned(),

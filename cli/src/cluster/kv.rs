@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use blixard_node::kv::{Kv as _, KvClient};
+use blixard_node::store::kv::{Kv as _, KvClient};
 use blixard_rpc::{Context, Status};
 use blixard_services::status::{NodeStatus as _, NodeStatusClient};
 use clap::Subcommand;

@@ -1,4 +1,4 @@
-//! `blixard member`, which is also `blixard node member`.
+//! `blixard member`.
 
 use blixard_node::command::MemberCommand;
 use serde_json::json;
@@ -11,9 +11,10 @@ pub(super) async fn run(command: MemberCommand, output: Output) -> Result<()> {
     let folder = ClusterArgs { cluster }.folder()?;
     let is_list = command.is_list();
     let text = command.run(&folder, output.is_json()).await;
-    let text = text.map_err(failure)?;
+    let (text, partial) = text.map_err(failure)?;
     if is_list {
-        return output.raw(text.as_bytes());
+        output.raw(text.as_bytes())?;
+        return partial.map_or(Ok(()), |it| Err(failure(it)));
     }
     output.result(&json!({ "result": text }), text.lines())
 }

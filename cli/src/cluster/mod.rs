@@ -8,6 +8,7 @@ mod member;
 mod node;
 mod nodes;
 mod transport;
+mod trash;
 mod vm;
 
 pub(crate) use command::ClusterCommand;

@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use blixard_node::{
-    admin::status::{NO_LEADER, needs_repair},
-    command::{MemberCommand, NodeCommand},
+    admin::status::{NO_LEADER, needs_repair, settled_health},
+    command::NodeCommand,
+    control::{Control as _, ControlClient},
 };
+use blixard_rpc::Context;
 use blixard_services::{
-    node::{NodeHealth as _, NodeHealthClient},
+    node::NodeHealthClient,
     status::{NodeStatus as _, NodeStatusClient, RaftRole},
 };
 use clap::Subcommand;
@@ -15,7 +17,6 @@ use serde_json::json;
 
 use super::{
     format::{age, to_json, word},
-    member,
     nodes::{NodeArgs, Nodes, failure},
 };
 use crate::{
@@ -33,9 +34,15 @@ pub(crate) enum Node {
     Status {
         /// The same as --cluster
         folder: Option<PathBuf>,
+        /// Succeeds even if a node is degraded, for example by low disk space
+        #[arg(long)]
+        allow_degraded: bool,
         #[command(flatten)]
         scope: NodeArgs,
     },
+    /// Prints the address of each node's status page, with a secret that works while you have a role
+    #[command(after_help = "Examples:\n  blixard node page --node 1")]
+    Page(NodeArgs),
     /// Shows the connections, calls in flight, refusals and limits of a node
     #[command(after_help = "Examples:\n  blixard node inspect --node 2 --older-than 10s")]
     Inspect {
@@ -44,9 +51,6 @@ pub(crate) enum Node {
         #[command(flatten)]
         view: View,
     },
-    /// Lists and changes the members of a cluster; the same as `blixard member`
-    #[command(after_help = "Examples:\n  blixard node member ls", mut_subcommands = below_node)]
-    Member(MemberCommand),
 }
 
 impl Node {
@@ -59,7 +63,6 @@ impl Node {
                 output.json(&command.run_as_json().await.map_err(failure)?.to_string())
             }
             Self::Shared(command) => command.run().await.map_err(failure),
-            Self::Member(command) => member::run(command, output).await,
             Self::Inspect { scope, view } => {
                 scope
                     .with(output, async |nodes| {
@@ -75,21 +78,48 @@ impl Node {
                     })
                     .await
             }
-            Self::Status { folder, mut scope } => {
+            Self::Status {
+                folder,
+                allow_degraded,
+                mut scope,
+            } => {
                 scope.cluster.cluster = folder.or(scope.cluster.cluster);
-                scope.with(output, status).await
+                scope
+                    .with(output, async |nodes| status(nodes, allow_degraded).await)
+                    .await
             }
+            Self::Page(scope) => scope.with(output, page).await,
         }
     }
 }
 
-async fn status(nodes: &Nodes) -> Result<()> {
+async fn page(nodes: &Nodes) -> Result<()> {
+    let links = nodes
+        .ask(async |it| ControlClient::new(it).page(&Context::background()).await)
+        .await?;
+    let json = links
+        .found
+        .iter()
+        .map(|(node, url)| json!({ "node": node, "url": url }));
+    nodes.output.result(
+        &json.collect(),
+        links
+            .found
+            .iter()
+            .map(|(node, url)| format!("node {node}: {url}")),
+    )?;
+    links.complete()
+}
+
+async fn status(nodes: &Nodes, allows_degraded: bool) -> Result<()> {
     let answers = nodes.ask(async |channel| {
         let (health, status) = (
             NodeHealthClient::new(channel.clone()),
             NodeStatusClient::new(channel),
         );
-        tokio::try_join!(health.check(), status.raft(), status.version())
+        let health = settled_health(&health, allows_degraded).await?;
+        let (raft, version) = tokio::try_join!(status.raft(), status.version())?;
+        Ok((health, raft, version))
     });
     let (answers, drained, single) = tokio::join!(
         answers,
@@ -145,10 +175,9 @@ async fn status(nodes: &Nodes) -> Result<()> {
         ));
     }
     answers.complete()?;
-    let sick = answers
-        .found
-        .iter()
-        .filter(|(_, (health, raft, _))| raft.leader.is_none() || needs_repair(health));
+    let sick = answers.found.iter().filter(|(_, (health, raft, _))| {
+        raft.leader.is_none() || needs_repair(health, allows_degraded)
+    });
     let sick = Vec::from_iter(sick.map(|it| it.0));
     if sick.is_empty() {
         return Ok(());
@@ -157,18 +186,13 @@ async fn status(nodes: &Nodes) -> Result<()> {
     let named = answers.found.iter().find_map(|it| it.1.1.leader);
     Err(Error::failed(match nodes.admin.leader().await.or(named) {
         Some(leader) => {
-            format!("node {leader} leads, but the nodes {sick:?} do not serve: see their reasons")
+            format!(
+                "node {leader} leads, but the nodes {sick:?} are degraded or do not serve: see their reasons"
+            )
         }
         None if answers.found.iter().all(|it| it.1.1.term == 0) => {
             "no leader is known: if the cluster is new, run `blixard node begin`".to_owned()
         }
         None => NO_LEADER.to_owned(),
     }))
-}
-
-/// Spells the examples of a `member` command as `node member`.
-fn below_node(command: clap::Command) -> clap::Command {
-    let examples = command.get_after_help().map(ToString::to_string);
-    let examples = examples.unwrap_or_default();
-    command.after_help(examples.replace(" member ", " node member "))
 }

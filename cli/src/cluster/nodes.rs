@@ -2,7 +2,11 @@
 
 use std::{io::ErrorKind, path::PathBuf, sync::Arc, time::Duration};
 
-use blixard_node::{Failure, command::default_folder, replica::api::KvError, status::Admin};
+use blixard_node::{
+    Failure,
+    admin::{default_folder, status::Admin},
+    replica::api::KvError,
+};
 use blixard_rpc::{Channel, Code, Status, runner::Prefer};
 use clap::Args;
 use futures_util::future::join_all;

@@ -9,9 +9,9 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use blixard_rpc::{
-    Channel, Dispatch as _, Metadata, Status,
-    call::{Body, BodyStream, Request},
-    transcode::Transcoder,
+    Channel, Metadata, Status,
+    call::{Amount, Body, BodyStream, Part, Request},
+    transcode::{Caller, Transcoder},
 };
 use bytes::Bytes;
 use clap::Args;
@@ -151,10 +151,8 @@ impl Call {
     ) -> Result<()> {
         let is_pretty = output.is_pretty();
         let status = 'call: {
-            let mut response = match channel
-                .dispatch(Request::by_path(format!("/{}", method_name(method)), body))
-                .await
-            {
+            let request = Request::by_path(format!("/{}", method_name(method)), body);
+            let mut response = match Caller::new(method).call(&channel, request).await {
                 Ok(response) => response,
                 Err(status) => break 'call status,
             };
@@ -219,13 +217,17 @@ async fn feed(
 struct Requests(mpsc::Receiver<Option<Bytes>>);
 
 impl BodyStream for Requests {
-    fn poll_message(
+    fn poll_part(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, Status>>> {
-        self.0.poll_recv(cx).map(|next| {
-            next.ok_or_else(|| Status::cancelled("the input has failed"))
-                .transpose()
-        })
+        _: Amount,
+    ) -> Poll<Result<Part, Status>> {
+        self.0
+            .poll_recv(cx)
+            .map(|next| {
+                next.ok_or_else(|| Status::cancelled("the input has failed"))
+                    .transpose()
+            })
+            .map(Part::of)
     }
 }

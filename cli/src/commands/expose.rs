@@ -26,8 +26,9 @@ use crate::{
 #[command(
     mut_arg("target", |arg| arg.value_name("URL").help("http://, https://, local: or unix: address of the server, or a saved name")),
     mut_arg("key_file", |arg| arg.help("Keep the secret key in this file, so that the ticket stays valid after a restart")),
+    mut_arg("internet", |arg| arg.conflicts_with("relay").help("Be reachable behind NAT, through the public relays and the address lookup of n0")),
     after_help = "Examples:
-  blixard expose http://127.0.0.1:50051
+  blixard expose http://127.0.0.1:50051 --allow \"$(blixard key show)\"
   blixard expose unix:/run/app.sock --key-file app.key --internet --allow \"$CLIENT_KEY\""
 )]
 pub(crate) struct Expose {
@@ -35,12 +36,12 @@ pub(crate) struct Expose {
     target: TargetArgs,
     #[command(flatten)]
     buffer: BufferArgs,
-    /// Accept only callers with these public keys, as `blixard key show` prints them [default: everyone with the ticket]
+    /// Accept only callers with these public keys, as `blixard key show` prints them
     #[arg(long, value_name = "KEY", num_args = 1.., value_delimiter = ',', value_parser = parse_key)]
     allow: Vec<EndpointId>,
-    /// Be reachable behind NAT, through the public relays and the address lookup of n0
-    #[arg(long, conflicts_with = "relay")]
-    internet: bool,
+    /// Accept every caller that knows the public key and the address, also without the ticket
+    #[arg(long, conflicts_with = "allow")]
+    allow_everyone: bool,
     /// Be reachable through this iroh relay; repeat the option for spare relays
     #[arg(long, value_name = "URL", value_parser = parse_relay)]
     relay: Vec<RelayUrl>,
@@ -57,6 +58,16 @@ impl Expose {
                 "`expose` needs the address of a gRPC server; for a ticket or a key, use `blixard proxy`",
             ));
         }
+        if self.allow.is_empty() && !self.allow_everyone {
+            return Err(Error::usage(
+                "say who may call: pass --allow with the keys that `blixard key show` prints for the callers, or --allow-everyone",
+            ));
+        }
+        let reach = match (self.relay.is_empty(), credentials.internet) {
+            (false, _) => Reach::Relays(self.relay.clone()),
+            (true, true) => Reach::Internet,
+            (true, false) => Reach::Direct,
+        };
         let remote = self.target.open().await?;
         let callers = Callers {
             keys: self.allow.iter().map(|key| *key.as_bytes()).collect(),
@@ -65,7 +76,7 @@ impl Expose {
         let router = Router::new()
             .fallback(upstream::logged(remote.channel()))
             .layer(Admit(Arc::new(callers)));
-        let network = self.target.network(&credentials)?.reach(self.reach());
+        let network = self.target.network(&credentials)?.reach(reach.clone());
         let max_bytes = self.buffer.max_buffer_bytes;
         let mut server = serve(router)
             .limits(self.target.sizes.of_tunnel())
@@ -92,15 +103,11 @@ impl Expose {
         let hints = [
             (true, "Forwarding calls until Ctrl-C."),
             (
-                self.allow.is_empty(),
-                "Everyone who has the ticket can call; --allow restricts the callers.",
-            ),
-            (
                 credentials.key_file.is_none(),
                 "The ticket ends with this process; --key-file keeps it valid.",
             ),
             (
-                self.reach() == Reach::Direct,
+                reach == Reach::Direct,
                 "Callers need a route to this machine; --internet also works behind NAT.",
             ),
         ];
@@ -111,21 +118,13 @@ impl Expose {
         signals.next().await;
         let shutdown = async {
             server.shutdown().await;
-            remote.close().await;
+            remote.close().await
         };
         tokio::select! {
-            () = shutdown => {}
+            closed = shutdown => closed?,
             () = signals.next() => {}
         }
         Ok(())
-    }
-
-    fn reach(&self) -> Reach {
-        match (self.internet, self.relay.is_empty()) {
-            (true, _) => Reach::Internet,
-            (false, true) => Reach::Direct,
-            (false, false) => Reach::Relays(self.relay.clone()),
-        }
     }
 }
 
@@ -152,6 +151,10 @@ impl Layer for Admit {
     }
 
     // Unknown callers then cannot use up the connections of the others.
+    fn is_rule(&self) -> bool {
+        true
+    }
+
     fn standing(&self, peer: &Peer) -> Option<Standing> {
         (!self.0.keys.is_empty()).then(|| {
             if self.0.contains(peer) {

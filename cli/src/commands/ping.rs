@@ -44,8 +44,8 @@ impl Ping {
     pub(crate) async fn run(self, output: Output) -> Result<()> {
         let remote = self.target.open().await?;
         let result = self.report(&remote, output).await;
-        remote.close().await;
-        result
+        let closed = remote.close().await;
+        result.and(closed)
     }
 
     async fn report(&self, remote: &Remote, output: Output) -> Result<()> {

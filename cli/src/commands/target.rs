@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::{
     error::{Error, Result},
     output::{Output, table},
-    target::{Credentials, Saved, Targets},
+    target::{Address, Credentials, Saved, Targets},
     text::pasted,
 };
 
@@ -30,7 +30,7 @@ pub(crate) enum Target {
         #[command(flatten)]
         credentials: Credentials,
     },
-    /// List the saved targets
+    /// List the saved targets; `blixard ticket show NAME --json` prints a saved ticket
     #[command(
         visible_alias = "list",
         after_help = "Examples:\n  blixard target ls --json"
@@ -75,7 +75,7 @@ impl Target {
                 let (mut rows, mut result) = (vec![["NAME", "TARGET"].map(String::from)], Ok(()));
                 for name in targets.names() {
                     match targets.get(&name) {
-                        Ok(saved) => rows.push([name, without_tokens(saved.target)]),
+                        Ok(saved) => rows.push([name, shown(saved.target)]),
                         Err(error) => result = result.and(Err(error)),
                     }
                 }
@@ -89,10 +89,12 @@ impl Target {
     }
 }
 
-/// Removes the tokens of relays, which tickets of earlier releases may contain.
-fn without_tokens(target: String) -> String {
-    match target.parse::<blixard_rpc::transport::iroh::IrohPeer>() {
-        Ok(peer) if peer.address().relay_urls().any(|it| it.query().is_some()) => peer.ticket(),
+/// Replaces a ticket with its key, because the ticket can contain a secret.
+fn shown(target: String) -> String {
+    match Address::parse(&target) {
+        Ok(Address::Iroh(peer)) if !peer.to_string().eq_ignore_ascii_case(&target) => {
+            format!("ticket of {peer}")
+        }
         _ => target,
     }
 }

@@ -8,8 +8,8 @@ use std::{
 use blixard_rpc::SizeLimits;
 use blixard_rpc::{
     Channel, Code, Layer as _, Status,
+    internal::EncodedFiles,
     middleware::Deadline,
-    proto::EncodedFiles,
     reflection::ReflectionClient,
     transcode::{decode_file, flatten_imports},
 };

@@ -53,7 +53,7 @@ impl Schema {
     ) -> Result<String> {
         // The channel has at least the default limit.
         let (bytes, max) = (message.len(), self.sizes.message_bytes());
-        if bytes > blixard_rpc::proto::encoded_limit_bytes(max) {
+        if bytes > blixard_rpc::internal::encoded_limit_bytes(max) {
             return Err(Status::resource_exhausted(format!("a response of {bytes} bytes is over the limit of {max} bytes: raise --max-message-bytes")).into());
         }
         let output = method.output();

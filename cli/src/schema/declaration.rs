@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use blixard_rpc::proto::print;
+use blixard_rpc::internal::print;
 use prost_reflect::{
     DescriptorPool, EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
     ReflectMessage as _, ServiceDescriptor,

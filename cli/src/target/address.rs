@@ -66,7 +66,11 @@ impl Address {
 }
 
 pub(super) fn has_scheme(text: &str) -> bool {
-    text.contains("://") || matches!(text.split_once(':'), Some(("unix" | "local" | "dns", _)))
+    text.contains("://")
+        || matches!(
+            text.split_once(':'),
+            Some(("unix" | "unix-abstract" | "local" | "dns", _))
+        )
 }
 
 pub(crate) fn parse_key(text: &str) -> Result<EndpointId, &'static str> {

@@ -1,4 +1,4 @@
-//! [`Credentials`]: the key and the certificates with which a command connects.
+//! [`Credentials`]: the key, the certificates and the relays with which a command connects.
 
 use std::path::{Path, PathBuf};
 
@@ -43,12 +43,15 @@ pub(crate) struct Credentials {
     /// Authority of the relays, as PEM, in addition to those of the system
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     relay_ca: Option<PathBuf>,
-    /// File with the token that the relays require
+    /// File with the token for the relays of --relay-token-for, or of --relay
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     relay_token_file: Option<PathBuf>,
-    /// Send the token only to these relays [default: those of --relay, or those with https in the ticket]
+    /// Relays that receive the token [default: those of --relay]
     #[arg(long, value_name = "URL", value_delimiter = ',', value_parser = parse_relay, help_heading = "Connection")]
     pub(super) relay_token_for: Vec<RelayUrl>,
+    /// Use the public relays and the address lookup of n0, which find a server by its key alone
+    #[arg(long, help_heading = "Connection")]
+    pub(crate) internet: bool,
 }
 
 impl Credentials {
@@ -83,6 +86,7 @@ impl Credentials {
             } else {
                 self.relay_token_for
             },
+            internet: self.internet || saved.internet,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use blixard_rpc::{
-    Channel, Code, Connect, NetworkConfig, Pool, PoolConfig, PooledChannel, Relay,
+    Channel, Code, Connect, NetworkConfig, Pool, PoolConfig, PooledChannel, Reach, Relay,
     transport::{
         grpc::{GrpcConnector, KeepAlive},
         iroh::{
@@ -24,12 +24,12 @@ use super::{
 };
 use crate::{
     duration,
-    error::{Error, Exit, Result, is_refusal},
+    error::{Error, Exit, Result, is_about_ticket, is_refusal},
 };
 
 #[derive(Args, Debug)]
 pub(crate) struct TargetArgs {
-    /// Ticket, key, http://, https://, local: or unix: address, or saved name
+    /// Ticket, http://, https://, local: or unix: address, saved name, or key with --internet
     #[arg(required = true)]
     pub(crate) target: Option<String>,
 
@@ -54,8 +54,11 @@ pub(crate) struct TargetArgs {
     /// Send everything over iroh through the relay, and use no UDP
     #[arg(long, help_heading = "Connection")]
     pub(crate) relay_only: bool,
-    /// Ask only the name servers of the system, also if they fail
+    /// Ask Cloudflare, Google and Quad9 if the name servers of the system fail [default: only with --internet]
     #[arg(long, help_heading = "Connection")]
+    public_dns: bool,
+    /// Ask only the name servers of the system, also with --internet
+    #[arg(long, conflicts_with = "public_dns", help_heading = "Connection")]
     no_public_dns: bool,
     /// Read host:port as http://host:port, as grpcurl does
     #[arg(long, help_heading = "Connection")]
@@ -89,7 +92,7 @@ impl TargetArgs {
             .network()?
             .congestion(self.congestion)
             .relay_only(self.relay_only)
-            .public_dns(!self.no_public_dns);
+            .public_dns(self.public_dns || credentials.internet && !self.no_public_dns);
         let or = LivenessConfig::default();
         Ok(match (self.ping_interval, self.max_silence) {
             (None, None) => network,
@@ -141,6 +144,14 @@ impl TargetArgs {
                 "--insecure, --cacert, --cert and --servername need an https:// address; for a relay, use --relay-ca",
             ));
         }
+        if !credentials.internet
+            && matches!(&address, Address::Iroh(peer) if peer.address().is_empty())
+        {
+            return Err(Error::usage(
+                "a key has no address; pass the server's ticket, create one with `blixard ticket new KEY` and --address \
+                 or --relay, or add --internet to ask the public lookup of n0",
+            ));
+        }
         Ok((address, credentials))
     }
 
@@ -154,7 +165,11 @@ impl TargetArgs {
                     .as_deref()
                     .map_or_else(|| Ok(SecretKey::generate()), read_key)?;
                 let network = self.network(&credentials)?;
-                let network = network.reach_of(peer.address());
+                let network = if credentials.internet {
+                    network.reach(Reach::Internet)
+                } else {
+                    network.reach_of(peer.address())
+                };
                 network.check().map_err(Error::rejected)?;
                 // The settings have taken any token from the ticket, so that no message shows it.
                 let peer = peer.ticket().parse()?;
@@ -257,7 +272,9 @@ impl Remote {
             (Some(Code::Unavailable), _) if error.exit == Exit::Unreachable => {
                 " (`blixard doctor` checks each step)"
             }
-            (Some(code), Transport::Iroh { key_file: None, .. }) if is_refusal(code) => {
+            (Some(code), Transport::Iroh { key_file: None, .. })
+                if is_refusal(code) && !is_about_ticket(&error.message) =>
+            {
                 " (the call had a temporary key; pass --key-file, or run `blixard key new` and have that key allowed)"
             }
             _ => "",
@@ -266,14 +283,17 @@ impl Remote {
     }
 
     /// Tells the server that the connections end, so that it cancels the calls in flight at once.
-    pub(crate) async fn close(&self) {
+    ///
+    /// Fails if a child process has not exited successfully.
+    pub(crate) async fn close(&self) -> Result<()> {
         // Calls by path are never one-way, so their callers have received all errors.
         let _ = self.channel().close().await;
         match &self.0 {
             Transport::Iroh { endpoint, .. } => {
                 let _ = timeout(CLOSE_TIME, endpoint.close()).await;
+                Ok(())
             }
-            Transport::Grpc(channel) => channel.peer().exited().await,
+            Transport::Grpc(channel) => Ok(channel.peer().exited().await?),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf, absolute},
 };
 
+use blixard_rpc::status::without_secrets;
 use toml_edit::{DocumentMut, Table, TomlError, value};
 
 use super::{address::Address, credentials::Credentials, folder::folder};
@@ -61,9 +62,10 @@ impl Targets {
                 "read",
                 &path,
                 format!(
-                    "line {}: {}; correct this line",
+                    "line {}: {}{}; correct this line",
                     before.split('\n').count(),
-                    error.message()
+                    error.message(),
+                    blixard_rpc::internal::small_file::pasted_characters(&text, before.len())
                 ),
             )
         })?;
@@ -98,6 +100,12 @@ impl Targets {
         let table = self.document.get(name).ok_or_else(|| self.unknown(name))?;
         let (mut target, mut credentials) = (None, Credentials::default());
         for (key, item) in table.as_table_like().ok_or_else(incomplete)?.iter() {
+            if key == "internet" {
+                let is_set = item.as_bool();
+                credentials.internet =
+                    is_set.ok_or_else(|| wrong(&"write `internet = true`, without quotes"))?;
+                continue;
+            }
             let list = item
                 .as_array()
                 .filter(|_| key == "relay_token_for")
@@ -129,7 +137,7 @@ impl Targets {
                 (_, Some((_, file))) => *file = Some(self.file(text)),
                 _ => {
                     return Err(wrong(&format!(
-                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key, servername, relay_ca, relay_token_file and relay_token_for"
+                        "`{key}` is unknown; allowed are target, key_file, cacert, cert, cert_key, servername, relay_ca, relay_token_file, relay_token_for and internet"
                     )));
                 }
             }
@@ -159,7 +167,15 @@ impl Targets {
                     saved.target.clone()
                 }
                 Some(_) if cfg!(windows) => peer.to_string(),
-                Some(path) => format!("unix:{}", absolute_text(path)?),
+                Some(path) if path.is_absolute() => peer.to_string(),
+                Some(path) if saved.target.starts_with("local:") => {
+                    let owner = saved
+                        .target
+                        .rfind("?owner=")
+                        .map_or("", |at| &saved.target[at..]);
+                    format!("local:{}{owner}", absolute_text(path)?)
+                }
+                Some(path) => format!("unix:{}", absolute_text(path)?.replace('%', "%25")),
                 None if saved.target.starts_with("dns:") => saved.target.clone(),
                 None => peer.to_string(),
             },
@@ -181,6 +197,9 @@ impl Targets {
             .collect();
         if !relays.is_empty() {
             table["relay_token_for"] = value(relays.join(","));
+        }
+        if saved.credentials.internet {
+            table["internet"] = value(true);
         }
         table.extend(
             saved
@@ -209,7 +228,12 @@ impl Targets {
             ));
         }
         let advice = "a target is a whole ticket, a key, an address such as http://localhost:50051, or a name in `blixard target ls`";
-        names::unknown("saved target", name, &self.names(), advice)
+        names::unknown(
+            "saved target",
+            &without_secrets(name),
+            &self.names(),
+            advice,
+        )
     }
 
     /// Resolves a path that is relative to the file or to the home folder.
@@ -228,7 +252,7 @@ impl Targets {
             .unwrap_or_else(|_| self.path.clone());
         let draft = path.with_added_extension("new");
         let mut options = File::options();
-        // A ticket is sufficient to call a server that does not restrict its callers.
+        // A ticket is the permission to call a server without a rule.
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut file = options

@@ -61,7 +61,8 @@ def hanging(probe):
 
 @pytest.fixture(scope="session")
 def ticket(probe):
-    with serving(BLIXARD, "expose", probe.url, "--bind", "127.0.0.1:0") as server:
+    flags = "--bind", "127.0.0.1:0", "--allow-everyone"
+    with serving(BLIXARD, "expose", probe.url, *flags) as server:
         yield server.ticket
 
 

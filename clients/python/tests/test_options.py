@@ -85,10 +85,13 @@ def test_the_ticket_of_an_earlier_key_is_explained(connect, quickstart, path):
         ({"options": [("grpc.service_config", '{"methodConfig": [{}]}')]}, "blixard proxy"),
         ({"credentials": grpc.local_channel_credentials()}, "key_file"),
         ({"relay_ca": "ca.pem"}, "blixard proxy"),
-        ({"relay_token": " "}, "printable"),
-        ({"relay_token": "a\nb"}, "printable"),
+        ({"relay_token_for": {"https://a": " "}}, "printable"),
+        ({"relay_token_for": {"https://a": "a\nb"}}, "printable"),
+        ({"relay_token": "a"}, "write relay_token_for"),
+        ({"internet": True, "endpoint": object()}, "either"),
+        ({"internet": "no"}, "True or False"),
         ({"relay_token_for": {"relay.example": "a"}}, "URLs"),
-        ({"relay_token": "a", "endpoint": object()}, "RelayMap"),
+        ({"relay_token_for": {"https://a": "a"}, "endpoint": object()}, "RelayMap"),
     ],
 )
 def test_unusable_settings_are_named(quickstart, channel, arguments, text):

@@ -97,8 +97,8 @@ def test_stray_frames_and_streams_are_ignored(fake, unary):
     assert unary(b"") == b"ok"
 
 
-def test_the_probe_of_a_released_server_is_ignored(fake, unary):
-    fake.answer(frame(PONG, id=HELLO_ID), OK)
+def test_the_probe_of_a_server_is_ignored(fake, unary):
+    fake.answer(frame(PONG, id=b"quiet\0\x80\0\x80" + bytes(7)), OK)
     assert unary(b"") == b"ok"
 
 

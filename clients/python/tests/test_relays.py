@@ -9,6 +9,7 @@ from probe import Note, ProbeStub
 from support import BLIXARD, PATIENCE, PROGRAMS, eventually, fails, running, serving
 
 from blixard_rpc import aio
+from blixard_rpc._link.endpoint import _shared
 from blixard_rpc._settings.tokens import Relay, Tokens
 
 TOKEN = "a1" * 32
@@ -35,7 +36,7 @@ def relayed(probe, tmp_path_factory, worker_id):
     with running(PROGRAMS / "iroh-relay", "--config-path", config):
         eventually(listens)
         url = f"http://127.0.0.1:{port}/"
-        flags = "--relay", url, "--relay-only", "--relay-token-file", token
+        flags = "--relay", url, "--relay-only", "--relay-token-file", token, "--allow-everyone"
         with serving(BLIXARD, "expose", probe.url, *flags) as server:
             yield iroh.EndpointTicket.from_string(server.ticket).endpoint_addr().id(), url
 
@@ -52,19 +53,20 @@ def call(channel):
 
 def test_each_way_to_pass_a_token(connect, relayed):
     key, url = relayed
-    assert call(connect(ticket_of(key, url), relay_token=f"\ufeff{TOKEN}\r\n")) == Note()
-    assert call(connect(ticket_of(key, url), relay_token_for={url: TOKEN})) == Note()
+    for token in TOKEN, f"\ufeff{TOKEN}\r\n":
+        assert call(connect(ticket_of(key, url), relay_token_for={url: token})) == Note()
     assert call(connect(ticket_of(key, f"{url}?token={TOKEN}"))) == Note()
 
 
 def test_one_relay_of_the_ticket_suffices(connect, relayed):
     key, url = relayed
     ticket = ticket_of(key, "http://127.0.0.1:13339/", url, "http://127.0.0.1:14000/")
-    assert call(connect(ticket, relay_token=TOKEN)) == Note()
+    assert call(connect(ticket, relay_token_for={url: TOKEN})) == Note()
 
 
 async def test_channels_share_a_key(connect, relayed, ticket, tmp_path):
-    options = {"key_file": tmp_path / "key", "relay_token": TOKEN, "connect_timeout": PATIENCE}
+    options = {"key_file": tmp_path / "key", "connect_timeout": PATIENCE}
+    options["relay_token_for"] = {relayed[1]: TOKEN}
     direct, first = connect(ticket, **options), connect(ticket_of(*relayed), **options)
     async with aio.Channel(ticket_of(*relayed), **options) as second:
         for _ in range(2):
@@ -78,7 +80,7 @@ async def test_channels_share_a_key(connect, relayed, ticket, tmp_path):
 @pytest.mark.parametrize(
     ("query", "options", "text"),
     [
-        ("", {}, "need a relay_token"),
+        ("", {}, "need a token in relay_token_for"),
         ("?token=secret", {}, "refuse the token"),
         ("", {"relay_token_for": {"https://other.example": TOKEN}}, "relay_token_for"),
     ],
@@ -94,14 +96,31 @@ def test_errors_name_the_relay_and_hide_the_token(connect, relayed, query, optio
 @pytest.mark.parametrize(
     ("url", "token"),
     [
-        ("https://a.example/", "unbound"),
-        ("http://localhost.:1/", "unbound"),
-        ("http://[::1]/", "unbound"),
+        ("https://a.example/", None),
+        ("http://localhost.:1/", None),
+        ("http://[::1]/", None),
         ("http://a.example/", None),
         ("http://127.0.0.1.example/", None),
         ("http://own.example./path", "bound"),
         ("http://own.example:81/", None),
     ],
 )
-def test_only_named_relays_get_a_token_in_the_clear(url, token):
-    assert Tokens("unbound", {"http://OWN.example:80": "bound"}).assign(url) == Relay(url, token)
+def test_only_named_relays_get_a_token(url, token):
+    assert Tokens({"http://OWN.example:80": "bound"}).assign(url) == Relay(url, token)
+
+
+def test_iroh_learns_no_name_that_the_system_does_not_find(connect, relayed, monkeypatch):
+    key, url = relayed
+    unknown, look_up = "http://relay.invalid/", socket.getaddrinfo
+
+    def find(host, port):
+        if host == "relay.invalid":
+            raise socket.gaierror
+        return look_up(host, port)
+
+    monkeypatch.setattr(socket, "getaddrinfo", find)
+    with fails("UNAVAILABLE", f"{unknown} has no address"):
+        call(connect(ticket_of(key, unknown)))
+    channel = connect(ticket_of(key, unknown, url), relay_token_for={url: TOKEN})
+    assert call(channel) == Note()
+    assert list(_shared[channel._client.dialer.endpoint._identity]._tokens) == [url]

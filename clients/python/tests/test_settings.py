@@ -12,7 +12,7 @@ from blixard_rpc._wire import limits, metadata
 
 
 def test_the_documents_have_the_defaults() -> None:
-    settings = Settings(str(iroh.SecretKey.generate().public()), None, {})
+    settings = Settings(str(iroh.SecretKey.generate().public()), None, {"internet": True})
     page = (ROOT / "clients/python/README.md").read_text("utf-8")
     for name, value in {
         "connect_timeout": f"{settings.connect_timeout:g}",
@@ -30,9 +30,14 @@ def test_copied_headers_negotiate_no_compression() -> None:
 
 
 def test_a_new_token_replaces_that_of_an_old_ticket() -> None:
-    tokens = Tokens("new", {})
+    tokens = Tokens({"https://relay.example": "new"})
     assert tokens.assign("https://relay.example/?token=old").token == "new"
     assert tokens.assign("http://relay.example/?token=old").token == "old"
+
+
+def test_a_key_is_not_looked_up_unasked() -> None:
+    with pytest.raises(ValueError, match="internet=True"):
+        Channel(str(iroh.SecretKey.generate().public()))
 
 
 @pytest.mark.parametrize("url", ["https://u:secret/a@host", "host?token=secret", "endpointsecret"])
@@ -40,5 +45,5 @@ def test_errors_repeat_no_secret(url: str) -> None:
     with pytest.raises(ValueError, match="ticket") as target:
         parse_target(url)
     with pytest.raises(ValueError, match="URL") as relay:
-        Tokens(None, {url: "token"})
+        Tokens({url: "token"})
     assert "secret" not in f"{target.value} {relay.value}"

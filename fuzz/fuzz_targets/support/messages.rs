@@ -16,8 +16,8 @@ use std::{
 use blixard_rpc::{
     Code, Message as _,
     codec::Codec,
+    internal::{read_stored, write_stored},
     message,
-    proto::{read_stored, write_stored},
     transport::iroh::EndpointAddr,
 };
 use bytes::{Bytes, BytesMut};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blixard_rpc::{Context, small_file};
+use blixard_rpc::{Context, internal::small_file};
 use blixard_services::cluster::{ClusterAdmin as _, MemberStatus};
 
 use super::status::Admin;
@@ -18,7 +18,6 @@ use crate::{
 /// certificates. After an interruption, the command can be repeated.
 pub(crate) async fn replace(folder: &Path) -> Result<(), Failure> {
     let admin = Admin::current(folder).await?;
-    admin.check_upgraded().await?;
     let members = admin.cluster().await?.list().await?.members;
     for member in &members {
         if member.status == MemberStatus::Joined || !admin.answers(member.id).await {

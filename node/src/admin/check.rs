@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use blixard_rpc::{
-    small_file,
-    transport::{grpc::ServerTls, iroh::SecretKey},
-};
+use blixard_rpc::{Router, internal::small_file, transport::grpc::ServerTls};
 
 use crate::{Failure, cluster::gate::Gate, config::NodeConfig, output::say};
 
@@ -14,7 +11,7 @@ use crate::{Failure, cluster::gate::Gate, config::NodeConfig, output::say};
 /// # Errors
 ///
 /// Returns the first mistake, with the file and the key.
-pub fn run(file: &Path) -> Result<(), Failure> {
+pub(crate) fn run(file: &Path) -> Result<(), Failure> {
     let config = NodeConfig::load(file)?;
     check(&config).map_err(|mistake| format!("{}: {mistake}", file.display()))?;
     say!(
@@ -41,28 +38,14 @@ fn check(config: &NodeConfig) -> Result<(), String> {
             ));
         }
     }
+    config.check_key()?;
     if config.needs_iroh() {
-        let path = config.runner.iroh.secret_key_file.as_ref().ok_or(
-            "iroh.secret_key_file is missing: the node would get a new key at each start, which the other members refuse",
-        )?;
-        // Read first, because the builder would create a missing key.
-        let secret = read("iroh.secret_key_file", path)?;
-        let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();
-        let me = config.own_member();
-        if key.is_ok_and(|key| me.is_some_and(|me| me.key != key.public())) {
-            return Err(format!(
-                "node.id = {}: this member has another key than {}; correct the id or the path",
-                config.node.id,
-                path.display()
-            ));
-        }
         config
-            .runner
-            .iroh
-            .builder()
+            .server
+            .endpoint()
             .map_err(|error| error.to_string())?;
     }
-    if let Some(tls) = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref()) {
+    if let Some(tls) = config.server.tls() {
         let certificate = read("grpc.tls.certificate_file", &tls.certificate_file)?;
         let key = read("grpc.tls.key_file", &tls.key_file)?;
         let valid = match &tls.client_authorities_file {
@@ -75,7 +58,11 @@ fn check(config: &NodeConfig) -> Result<(), String> {
         };
         valid.map_err(|error| format!("grpc.tls: {}", error.message()))?;
     }
-    Ok(())
+    // The roles of a node always decide who may call.
+    config
+        .server
+        .check_grpc(Router::new().allow_everyone())
+        .map_err(|error| error.to_string())
 }
 
 fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use blixard_rpc::{Channel, Code, Context, Result, Status};
+use blixard_rpc::{Channel, Code, Context, Result, Status, status::OneLine};
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient, ServingState},
     status::{NodeStatus as _, NodeStatusClient},
@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream::
 use tokio::time::{Instant, sleep};
 
 use super::status::{Admin, NO_LEADER};
-use crate::control::{Control as _, ControlClient, Fate, Placed, needs_upgrade};
+use crate::control::{Control as _, ControlClient, Fate, Placed};
 
 impl Admin {
     /// Returns the machines that the cluster knows: all, or those with one name. Without a leader,
@@ -19,7 +19,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// Fails if no member of this release answers.
+    /// Fails if no member answers.
     pub async fn machines(&self, name: Option<&str>) -> Result<Vec<Placed>> {
         let (mut members, cx) = (self.answering().await?, Context::background());
         if members[0].1.is_some() {
@@ -46,7 +46,7 @@ impl Admin {
             .collect())
     }
 
-    /// Returns the nodes that are in maintenance. Earlier releases know none.
+    /// Returns the nodes that are in maintenance.
     pub async fn drained(&self) -> Vec<u64> {
         let asked = async { self.control(self.informed().await?.0)?.drained().await };
         asked.await.unwrap_or_default()
@@ -97,7 +97,7 @@ impl Admin {
             Status::unavailable("the folder lists no member"),
         );
         while let Ok(Some(answer)) = tokio::time::timeout(patience, asked.next()).await {
-            if answer.as_ref().err().is_none_or(needs_upgrade) {
+            if answer.is_ok() {
                 // A node without a leader may be much nearer than the others.
                 let is_led = found
                     .iter()
@@ -108,8 +108,7 @@ impl Admin {
             match answer {
                 Ok((id, leader)) if leader == Some(id) => return Ok(vec![(id, leader)]),
                 Ok(answer) => found.push(answer),
-                Err(status) if !needs_upgrade(&error) => error = status,
-                Err(_) => {}
+                Err(status) => error = status,
             }
         }
         found.sort_by_key(|it| it.1.is_none());
@@ -133,7 +132,7 @@ impl Admin {
             .ok_or_else(unknown)
     }
 
-    /// Returns whether a member of any release answers.
+    /// Returns whether a member answers.
     pub(crate) async fn answers(&self, id: u64) -> bool {
         let Ok(control) = self.control(id) else {
             return false;
@@ -157,44 +156,65 @@ impl Admin {
                         "this computer does not reach the leader, node {leader}: run `blixard member lead {id}`, and repeat the command"
                     )));
                 }
-                call(self.control(leader)?).await
+                let control = self.control(leader)?;
+                self.check_release(leader).await?;
+                call(control).await
             };
             match attempt.await {
                 Err(status) if is_silence(&status) && began.elapsed() < ELECTION_PATIENCE => {
                     sleep(PAUSE).await
-                }
-                Err(status) if needs_upgrade(&status) => {
-                    return self.check_upgraded().await.and(Err(status));
                 }
                 done => return done,
             }
         }
     }
 
-    /// Fails with the ids of the running members that have an earlier release.
-    pub(super) async fn check_upgraded(&self) -> Result<()> {
-        let asked = self.channels.keys().map(async |id| {
-            let answer = self
-                .control(*id)
-                .ok()?
-                .with(self.patience().await)
-                .leader()
-                .await;
-            needs_upgrade(&answer.err()?).then_some(*id)
-        });
-        let old: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-        if old.is_empty() {
+    /// Refuses a member whose release lacks guards on which the commands rely.
+    async fn check_release(&self, id: u64) -> Result<()> {
+        let status = NodeStatusClient::new(self.channels[&id].clone()).with(self.patience().await);
+        let version = status.version().await?.version;
+        if is_supported(&version) {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "the nodes {old:?} need an upgrade for this command; nothing was changed"
+            "node {id} runs {}: first upgrade all nodes to 0.1.2, with the command line of that release; nothing was changed",
+            OneLine(&version)
         )))
     }
+}
+
+fn is_supported(version: &str) -> bool {
+    let numbers = version.split(['.', '+', '-']).take(3);
+    let numbers: Result<Vec<u32>, _> = numbers.map(str::parse).collect();
+    numbers.is_ok_and(|numbers| numbers[..] >= OLDEST_RELEASE[..])
 }
 
 fn is_silence(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
+const OLDEST_RELEASE: [u32; 3] = [0, 1, 2];
 const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::is_supported;
+
+    #[test]
+    fn releases_before_the_oldest_and_unknown_ones_are_refused() {
+        for version in [
+            "0.1.2",
+            "0.1.2+9f307b3e00",
+            "0.1.10",
+            "0.2.0-rc.1",
+            "1.0.0",
+            crate::VERSION,
+        ] {
+            assert!(is_supported(version), "{version}");
+        }
+        for version in ["0.1.1+daa35c9900", "0.1.0", "0.1", "", "newest"] {
+            assert!(!is_supported(version), "{version}");
+        }
+    }
+}

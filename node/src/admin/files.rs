@@ -19,7 +19,7 @@ use crate::{
 
 /// Key and addresses of a new node.
 #[derive(Clone, Debug)]
-pub struct NewNode {
+pub(crate) struct NewNode {
     /// Ed25519 public key.
     pub key: String,
     /// Address for iroh.
@@ -98,7 +98,7 @@ pub(super) fn listed(members: &[Member]) -> (Vec<layout::Member>, BTreeMap<u64, 
 /// # Errors
 ///
 /// Returns an error if a file cannot be written.
-pub fn write_node(
+pub(crate) fn write_node(
     folder: &Path,
     own: &Path,
     joined: &JoinResponse,

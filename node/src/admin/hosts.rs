@@ -4,127 +4,66 @@ use std::{cmp::Reverse, path::Path, time::Duration};
 
 use blixard_rpc::{Code, Context, Status, status::OneLine};
 use blixard_services::{
-    cluster::{ClusterAdmin as _, ClusterAdminClient, MemberReachability},
+    cluster::{ClusterAdmin as _, ClusterAdminClient, MemberStatus},
+    loss::{Action, Asset, losses},
     vm::{Change, Migration, MigrationMode, MigrationPhase, VmState, Vms as _, VmsClient},
 };
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    last_copy::{confirm, is_attended, only_copy},
+    consent::confirm,
     member::{change, lost_with},
     status::Admin,
 };
 use crate::{
     Failure,
     cluster::Departure,
-    control::{Control as _, Fate, needs_upgrade},
+    control::{Control as _, Fate},
     monitor::inventory::all_machines,
 };
 
-/// Removes a node, unless it has machines.
+/// Removes a node, unless the cluster would lose something with it.
 pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String, Failure> {
     change(folder, async |admin, cluster| {
-        let names = names_on(admin, id).await?.join(", ");
-        if !names.is_empty() && !force {
-            return Err(has_machines(id, &names).into());
+        let is_member = cluster.list().await?.members.iter().any(|it| it.id == id && it.status != MemberStatus::Joined);
+        let lost = if is_member { left_on(admin, id).await?.join(", ") } else { String::new() };
+        // A leader of 0.1.2 does not ask the node what it would lose.
+        if !lost.is_empty() && !force {
+            return Err(format!(
+                "the cluster would lose {lost} with node {id}: move machines with `blixard member drain {id}`, copy images with \
+                 `blixard image get`, give up a dead host with `blixard member lost {id}`, or add --force to leave that on the node; nothing was changed"
+            ).into());
         }
-        let left = match admin.left_on(id).await.map(|it| it.join(", ")) {
-            Ok(left) if left.is_empty() || force => left,
-            Ok(left) => {
-                return Err(format!(
-                    "node {id} has {left}: add --force to give that up; nothing was changed"
-                )
-                .into());
-            }
-            Err(status) if !force && is_running_member(admin, cluster, id).await? => {
-                return Err(not_listed(id, &status).into());
-            }
-            // Removing a dead host needs no option. Its files stay, and `member add` takes it back.
-            Err(_) => "any images on its disk, which it has not listed".to_owned(),
-        };
-        let how = if force {
-            Departure::Forced
-        } else {
-            Departure::Orderly
-        };
-        if names.is_empty() {
+        if lost.is_empty() {
             // A removed node cannot report any more that its last machine has left.
             is_reported_empty(admin, id).await;
         }
-        let mut removed = format!("{id} was removed and has no role any more");
-        if !left.is_empty() {
-            removed += &format!("; it keeps {left}");
-        }
-        Ok(match depart(admin, cluster, id, how).await? {
-            true if names.is_empty() => removed,
-            true => format!("{removed}; it keeps the machines {names}"),
+        let how = if force { Departure::Forced } else { Departure::Orderly };
+        let removed = format!("{id} was removed and has no role any more");
+        Ok(match depart(cluster, id, how).await? {
+            true if lost.is_empty() => removed,
+            true => format!("{removed}; it keeps {lost}"),
             false => format!("{id} was not a member"),
         })
     })
     .await
 }
 
-/// Returns whether a node is a member, and answers this client or the leader.
-async fn is_running_member(
-    admin: &Admin,
-    cluster: &ClusterAdminClient,
-    id: u64,
-) -> Result<bool, Status> {
-    let reachable = async || {
-        let mut members = cluster.list().await?.members.into_iter();
-        Ok::<_, Status>(members.find(|it| it.id == id).map(|it| it.reachable))
-    };
-    let began = Instant::now();
-    if reachable().await?.is_some() && admin.answers(id).await {
-        return Ok(true);
-    }
-    // The leader notices only after some heartbeats that a host has just been switched off.
-    while reachable().await? == Some(MemberReachability::Reachable) {
-        if began.elapsed() > 100 * PAUSE {
-            return Ok(true);
-        }
-        sleep(PAUSE).await;
-    }
-    Ok(false)
+/// Describes everything that would leave the cluster with a node. The registry names the machines of a silent node.
+async fn left_on(admin: &Admin, id: u64) -> Result<Vec<String>, Status> {
+    let (names, own) = tokio::join!(names_on(admin, id), admin.losses(id, Action::Leave));
+    let machines = names?
+        .into_iter()
+        .map(|machine| Asset::Machine { machine })
+        .collect();
+    let mut lost = losses(&Action::Leave, Ok(machines));
+    lost.retain(|it| !own.contains(it));
+    Ok([lost, own].concat())
 }
 
-fn not_listed(id: u64, status: &Status) -> String {
-    format!(
-        "node {id} runs, but does not list its images and disks, which may be the only copies ({}): \
-         repair it, or add --force to give them up; nothing was changed",
-        OneLine(status.message())
-    )
-}
-
-/// Asks the leader itself if possible, because a follower of an earlier release does not forward `how`.
-async fn depart(
-    admin: &Admin,
-    any: &ClusterAdminClient,
-    id: u64,
-    how: Departure,
-) -> Result<bool, Status> {
-    let leader = admin
-        .informed()
-        .await
-        .ok()
-        .filter(|it| it.1 == Some(it.0) && it.0 != id);
-    let leader = leader.map(|it| ClusterAdminClient::new(admin.channels[&it.0].clone()));
-    Ok(leader
-        .as_ref()
-        .unwrap_or(any)
-        .with(how.options())
-        .remove(id)
-        .await?
-        .changed)
-}
-
-fn has_machines(id: u64, names: &str) -> String {
-    format!(
-        "node {id} has the machines {names}: move them with `blixard member drain {id}`, give \
-         them up with `blixard member lost {id}`, or add --force to leave them there; nothing \
-         was changed"
-    )
+async fn depart(cluster: &ClusterAdminClient, id: u64, how: Departure) -> Result<bool, Status> {
+    Ok(cluster.with(how.options()).remove(id).await?.changed)
 }
 
 /// Begins the maintenance of a node, and moves all its machines to other nodes.
@@ -145,20 +84,8 @@ async fn drain_with(admin: &Admin, id: u64) -> Result<String, Failure> {
     {
         return Err(format!("node {id}: {}; nothing was changed", status.message()).into());
     }
-    let next = match set_drained(admin, id, true).await {
-        Ok(()) => format!("it receives no machines until `blixard member resume {id}`"),
-        // Operators drain nodes in order to upgrade them.
-        Err(status)
-            if matches!(
-                status.code(),
-                Code::Unimplemented | Code::FailedPrecondition
-            ) =>
-        {
-            "it can still receive machines, because maintenance needs an upgrade of all nodes"
-                .to_owned()
-        }
-        Err(status) => return Err(status.into()),
-    };
+    set_drained(admin, id, true).await?;
+    let next = format!("it receives no machines until `blixard member resume {id}`");
     // A machine that the leader has permitted just before can arrive during the first round.
     let mut problems = String::new();
     for _ in 0..3 {
@@ -187,14 +114,13 @@ async fn drain_with(admin: &Admin, id: u64) -> Result<String, Failure> {
                     .collect();
                 break;
             }
-            let left = match admin.last_images(id).await {
-                Ok(images) => String::from_iter(
-                    images
-                        .iter()
-                        .map(|it| format!("\nit still has {}", only_copy(it))),
-                ),
-                Err(status) => format!("\nits images are unknown: {}", OneLine(status.message())),
-            };
+            let left = String::from_iter(
+                admin
+                    .losses(id, Action::Leave)
+                    .await
+                    .iter()
+                    .map(|it| format!("\nit still has {it}")),
+            );
             return Ok(format!(
                 "node {id} has no machines; {next}; `blixard member rm {id}` removes it{left}"
             ));
@@ -219,7 +145,6 @@ async fn move_all(admin: &Admin, source: &VmsClient, id: u64) -> Result<String, 
         let mut refusals = Vec::new();
         targets = by_free_memory(admin, &targets).await;
         for to in &targets {
-            // A node of an earlier release would take the machine into the wrong data folder.
             if !admin.is_fit(admin.channels[to].clone()).await {
                 refusals.push(format!("node {to} is not healthy"));
                 continue;
@@ -252,11 +177,6 @@ pub(crate) async fn resume(folder: &Path, id: u64) -> Result<String, Failure> {
 async fn set_drained(admin: &Admin, id: u64, is_drained: bool) -> Result<(), Status> {
     admin
         .on_leader(async |leader| {
-            if leader.drained().await.is_err_and(|it| needs_upgrade(&it)) {
-                return Err(Status::unimplemented(
-                    "the leader needs an upgrade for maintenance",
-                ));
-            }
             leader
                 .set_drained(&Context::background(), id, is_drained)
                 .await
@@ -264,28 +184,61 @@ async fn set_drained(admin: &Admin, id: u64, is_drained: bool) -> Result<(), Sta
         .await
 }
 
-/// On a terminal, names the machines of a node that `member lost` or `member replace` would give up, and asks.
+/// Asks for the consent to give up what a node has, for `member lost` and `member replace`.
 ///
-/// A node that `is_replaced` keeps the machines that are still in its folder.
-pub(crate) async fn confirm_loss(folder: &Path, id: u64, is_replaced: bool) -> Result<(), Failure> {
-    if !is_attended() {
+/// A node that `is_replaced` keeps whatever is still in its folder.
+pub(crate) async fn confirm_loss(
+    folder: &Path,
+    id: u64,
+    is_replaced: bool,
+    is_given: bool,
+) -> Result<(), Failure> {
+    if is_given {
         return Ok(());
     }
-    let names = change(folder, async |admin, _| {
-        Ok(registered_on(admin, id).await?.join(", "))
-    })
-    .await?;
-    if names.is_empty() {
-        return Ok(());
-    }
-    let loss = if is_replaced {
-        "each machine that is no longer in that folder"
-    } else {
-        "them"
+    let admin = Admin::current(folder).await?;
+    let lost = async {
+        let is_known = admin.channels.contains_key(&id);
+        if !is_known {
+            return Ok(Vec::from_iter(
+                registered_on(&admin, id)
+                    .await?
+                    .iter()
+                    .map(|it| format!("the machine {it}")),
+            ));
+        }
+        // The command itself refuses a node that runs, or leaves one alone that has its data.
+        let has_data = async {
+            admin
+                .control(id)
+                .ok()?
+                .with(admin.patience().await)
+                .trash()
+                .await
+                .ok()
+        };
+        match is_replaced {
+            true if has_data.await.is_some() => Ok(Vec::new()),
+            false if admin.answers(id).await && registered_on(&admin, id).await?.is_empty() => {
+                Ok(Vec::new())
+            }
+            _ => left_on(&admin, id).await,
+        }
     };
-    confirm(&format!(
-        "The data folder of node {id} has the only copy of the machines {names}, and the cluster will give up on {loss}"
-    ))
+    let lost: Result<Vec<String>, Status> = lost.await;
+    admin.close().await;
+    let mut lost = lost?;
+    if let Some(last) = lost.last_mut() {
+        *last += &format!(
+            " of node {id}{}",
+            if is_replaced {
+                ", as far as its data folder lacks that now"
+            } else {
+                ""
+            }
+        );
+    }
+    confirm(&lost, false, "--yes")
 }
 
 /// Removes a node that no member reaches, and frees the names of its machines.
@@ -304,15 +257,13 @@ async fn lose_with(
     // Checks the role and the release of the leader before anything changes.
     let mut machines = admin.records(None).await?;
     let is_member = cluster.list().await?.members.iter().any(|it| it.id == id);
-    if is_member && admin.answers(id).await
-        || is_reached_by_unguarded_leader(admin, cluster, id).await?
-    {
+    if is_member && admin.answers(id).await {
         return Err(format!(
             "node {id} answers: use `blixard member drain {id}`, or switch its host off first; nothing was changed"
         ).into());
     }
     machines.retain(|it| it.node == id && it.fate != Fate::Forgotten);
-    if !depart(admin, cluster, id, Departure::Lost).await? && machines.is_empty() {
+    if !depart(cluster, id, Departure::Lost).await? && machines.is_empty() {
         return Err(format!(
             "the cluster has no node {id}: `blixard member ls` prints the members"
         )
@@ -325,21 +276,6 @@ async fn lose_with(
         "node {id} is lost and was removed; if it returns, it runs its machines until it reaches a member that it knows{}",
         lost_with(admin, id, false).await
     ))
-}
-
-/// Returns whether a leader of an earlier release reaches a node. Such a leader removes any node.
-async fn is_reached_by_unguarded_leader(
-    admin: &Admin,
-    cluster: &ClusterAdminClient,
-    id: u64,
-) -> Result<bool, Status> {
-    if admin.on_leader(async |it| it.drained().await).await.is_ok() {
-        return Ok(false);
-    }
-    let members = cluster.list().await?.members;
-    Ok(members
-        .iter()
-        .any(|it| it.id == id && it.reachable == MemberReachability::Reachable))
 }
 
 /// Returns those of these nodes that run machines: first the healthy ones in service, beginning with
@@ -379,10 +315,7 @@ async fn names_on(admin: &Admin, id: u64) -> Result<Vec<String>, Status> {
 }
 
 async fn registered_on(admin: &Admin, id: u64) -> Result<Vec<String>, Status> {
-    let known = match admin.machines(None).await {
-        Err(status) if needs_upgrade(&status) => Vec::new(),
-        known => known?,
-    };
+    let known = admin.machines(None).await?;
     let kept = known
         .iter()
         .filter(|it| it.node == id && it.fate == Fate::Kept);

@@ -28,12 +28,11 @@ use crate::{
     durable::{self, create_folder, write_private},
     layout::{Layout, Member, free_addresses, reserve},
     output::say,
-    program::program,
     relays::{RelayArgs, Relays},
 };
 
 /// Default port of nodes on hosts of their own.
-pub const PORT: u16 = 7400;
+pub(crate) const PORT: u16 = 7400;
 
 /// Options of [`create`], and arguments of `node init`.
 #[derive(Args, Clone, Debug)]
@@ -379,6 +378,16 @@ fn on_other_hosts(hosts: &[Host], port: u16, relays: &Relays) -> Result<Vec<Plac
         });
     }
     places.sort_by_key(|place| place.id);
+    let of_family = |is_ipv6| {
+        places
+            .iter()
+            .find(|it| it.iroh.is_some_and(|it| it.is_ipv6() == is_ipv6))
+    };
+    if let (Some(one), Some(other), true) =
+        (of_family(false), of_family(true), relays.urls.is_empty())
+    {
+        return Err(format!("--host: node {} has an IPv4 address and node {} an IPv6 address, so they cannot reach each other: use one family for all nodes", one.id, other.id).into());
+    }
     Ok(places)
 }
 
@@ -409,14 +418,13 @@ fn members(nodes: &Nodes) -> Vec<MemberText> {
 
 fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     let (count, folder) = (nodes.len(), folder.display());
-    let program = program();
     say!("made {count} nodes in {folder}");
     if !on_hosts {
         for (node, _) in nodes {
-            say!("  {program} run {folder}/node-{}.toml", node.id);
+            say!("  blixard node run {folder}/node-{}.toml", node.id);
         }
         say!(
-            "then, once:\n  {program} begin {folder}\nand at any time:\n  {program} status {folder}"
+            "then, once:\n  blixard node begin {folder}\nand at any time:\n  blixard node status {folder}"
         );
         return;
     }
@@ -429,7 +437,7 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
     ) in nodes
     {
         say!(
-            "  {folder}/node-{id} to {}: cd node-{id} && {program} run node.toml",
+            "  {folder}/node-{id} to {}: cd node-{id} && blixard node run node.toml",
             names[0]
         );
         if iroh.is_none() {
@@ -440,7 +448,7 @@ fn explain(folder: &Path, on_hosts: bool, nodes: &Nodes) {
         }
     }
     say!(
-        "then, once:\n  {program} begin {folder}/admin\nand at any time:\n  {program} status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority. The folders of the nodes also contain the key of the authority."
+        "then, once:\n  blixard node begin {folder}/admin\nand at any time:\n  blixard node status {folder}/admin\nKeep {folder}/admin in a safe place: it contains the keys of the administrator and of the authority. The folders of the nodes also contain the key of the authority."
     );
 }
 

@@ -47,7 +47,7 @@ pub struct Options {
 /// # Errors
 ///
 /// Returns an error if the package is not installed, if the user is not root, if the host has a node already, or if the service does not start.
-pub async fn run(options: &Options) -> Result<(), Failure> {
+pub(crate) async fn run(options: &Options) -> Result<(), Failure> {
     check_host()?;
     let written = write_node(options).await?;
     // The node may read its configuration, which contains no secrets, but may not change it.
@@ -120,8 +120,9 @@ async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
             options.iroh_only,
         );
     };
-    match join::enrol(token, home, listen, Some(options.port)).await? {
+    match join::enrol(token, home, listen, Some(options.port), true).await? {
         (_, Some((_, file))) => Ok(file),
+        // A member of an earlier release admits the client.
         (_, None) => {
             fs::remove_dir_all(home.join("client"))?;
             fs::remove_file(home.join("members"))?;

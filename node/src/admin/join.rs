@@ -9,7 +9,8 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Code, Connect as _, Context, NetworkConfig, Status, small_file,
+    CallOptions, Channel, Code, Connect as _, Context, NetworkConfig, Status,
+    internal::small_file,
     transport::{
         grpc::key_link,
         iroh::{IrohConnector, SecretKey},
@@ -27,12 +28,12 @@ use crate::{
     certificates::authority::{CERTIFICATE_FILE, KEY_FILE},
     cluster::{
         enter,
+        host::JOINS_AS_NODE,
         token::{Token, hex},
     },
     durable::{self, create_folder, write_private},
     layout::reserve,
     output::say,
-    program::program,
 };
 
 /// Joins the cluster that has created the token, and writes the files of the new node or client to `folder`. If an attempt was interrupted,
@@ -52,15 +53,15 @@ pub async fn join(
     listen: Option<&str>,
     port: Option<u16>,
 ) -> Result<(), Failure> {
-    let (cluster, node) = enrol(token, folder, listen, port).await?;
-    let (program, folder) = (program(), folder.canonicalize()?);
+    let (cluster, node) = enrol(token, folder, listen, port, false).await?;
+    let folder = folder.canonicalize()?;
     match node {
         Some((id, file)) => say!(
-            "joined the cluster {cluster:?} as node {id}; to start it and make it a member:\n  {program} run {}",
+            "joined the cluster {cluster:?} as node {id}; to start it and make it a member:\n  blixard node run {}",
             file.display()
         ),
         None => say!(
-            "joined the cluster {cluster:?}; at any time:\n  {program} status {}",
+            "joined the cluster {cluster:?}; at any time:\n  blixard node status {}",
             folder.display()
         ),
     }
@@ -68,11 +69,13 @@ pub async fn join(
 }
 
 /// Joins like [`join`]. Returns the name of the cluster, and for a node its id and its configuration file.
+/// With `needs_node`, the cluster refuses the token of a client, which stays unused.
 pub(crate) async fn enrol(
     token: &str,
     folder: &Path,
     listen: Option<&str>,
     port: Option<u16>,
+    needs_node: bool,
 ) -> Result<(String, Option<(u64, PathBuf)>), Failure> {
     let (token, relays) = Token::with_relays_from(token)?;
     let network = relays.network()?;
@@ -101,7 +104,7 @@ pub(crate) async fn enrol(
     if is_hidden || place.listen.is_err() {
         (peer.iroh, peer.grpc) = Default::default();
     }
-    let admitted = match ask(&token, &network, &token.secret, &peer).await? {
+    let admitted = match ask(&token, &network, &token.secret, &peer, needs_node).await? {
         Err(refused) if place.listen.is_err() && refused.code() == Code::InvalidArgument => {
             place.listen?;
             return Err(refused.into());
@@ -115,7 +118,7 @@ pub(crate) async fn enrol(
         }
         // This peer may have used the token and lost the response. Its own key proves that.
         Err(used) if used.code() == Code::AlreadyExists => {
-            ask(&token, &network, &keys.secret, &peer)
+            ask(&token, &network, &keys.secret, &peer, needs_node)
                 .await
                 .unwrap_or(Err(used))?
         }
@@ -151,6 +154,7 @@ async fn ask(
     network: &NetworkConfig,
     secret: &SecretKey,
     peer: &NewPeer,
+    needs_node: bool,
 ) -> Result<Result<JoinResponse, Status>, Failure> {
     let endpoint = network.endpoint().secret_key(secret.clone()).bind().await?;
     let connector = IrohConnector::new(endpoint.clone()).network(network.clone());
@@ -166,11 +170,27 @@ async fn ask(
                 false => connector.dial(member).await?,
             });
             let cx = Context::with_deadline(DEADLINE);
+            let options = if needs_node {
+                CallOptions::new().metadata(JOINS_AS_NODE, "yes")
+            } else {
+                CallOptions::new()
+            };
             ClusterAdminClient::new(channel)
+                .with(options)
                 .join(&cx, peer.clone())
                 .await
         };
-        match asked.await {
+        let mut asked = std::pin::pin!(asked);
+        let answer = match tokio::time::timeout(QUIET_TIME, &mut asked).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                eprintln!(
+                    "waiting for the member at {address}; check that its node runs, and that UDP reaches that port"
+                );
+                asked.await
+            }
+        };
+        match answer {
             Err(status) if may_differ(&status) => {
                 problems += &format!("\n  {address}: {status}");
                 if status.code() == Code::PermissionDenied {
@@ -333,4 +353,6 @@ const fn is_private(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]))
 }
 
+/// Time after which the user learns that a member has not answered yet.
+const QUIET_TIME: Duration = Duration::from_secs(3);
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! Commands that list and change the members of a cluster. Changes return a description of their result.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     path::Path,
     time::{Duration, SystemTime},
@@ -13,6 +13,7 @@ use blixard_services::cluster::{
     NewMember, NewToken, PeerRole,
 };
 use blixard_services::vm::VmsClient;
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::status::Admin;
@@ -23,26 +24,33 @@ use crate::{
         token::Token,
         tokens::{Tokens as _, TokensClient, id_of},
     },
-    control::{Control as _, Fate},
+    control::{Control as _, Fate, Listed, needs_upgrade},
     monitor::inventory,
     output::{self, say},
-    program::program,
     quoted::quoted,
     relays::Relays,
 };
 
-/// Returns the members and the clients that have joined, as a table or as JSON.
+/// Returns the members and the other keys with a role, as a table or as JSON. Also returns an error if
+/// that list is partial, unless `allows_partial` is set.
 ///
 /// # Errors
 ///
 /// Returns an error if no member responds.
-pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
+pub async fn list(
+    folder: &Path,
+    json: bool,
+    allows_partial: bool,
+) -> Result<(String, Option<Failure>), Failure> {
     let admin = Admin::current(folder).await?;
     let list = admin.cluster().await?.list().await?;
+    let (drained, (listed, mut gaps)) = tokio::join!(admin.drained(), in_files(&admin, &list));
     if list.leader.is_none() {
-        eprintln!("the cluster has no leader; the list may be outdated");
+        gaps.insert(
+            0,
+            "the cluster has no leader; the list may be outdated".to_owned(),
+        );
     }
-    let drained = admin.drained().await;
     if let Err(error) = admin.save(folder, &list).await {
         eprintln!(
             "the list of nodes in {} cannot be updated: {error}",
@@ -50,11 +58,70 @@ pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
         );
     }
     admin.close().await;
-    Ok(if json {
-        to_json(&list, &drained)
+    let text = if json {
+        to_json(&list, &drained, &listed)
     } else {
-        table(&list, &drained)
-    })
+        table(&list, &drained, &listed)
+    };
+    if allows_partial {
+        gaps.drain(..).for_each(|it| eprintln!("{it}"));
+    }
+    Ok((
+        text,
+        (!gaps.is_empty())
+            .then(|| format!("{}; add --allow-partial to accept that", gaps.join("; ")).into()),
+    ))
+}
+
+/// Keys in the files of roles, other than those of the members, with the nodes whose files have them.
+type InFiles = BTreeMap<Listed, Vec<u64>>;
+
+/// Asks each member for its file of roles. Also describes the files that are missing.
+async fn in_files(admin: &Admin, list: &ListResponse) -> (InFiles, Vec<String>) {
+    let members = list
+        .members
+        .iter()
+        .filter(|it| it.status != MemberStatus::Joined);
+    let asked = members.map(|it| async move {
+        let roles = async {
+            if it.reachable == MemberReachability::Unreachable {
+                return Err(Status::unavailable("it is not reachable"));
+            }
+            admin
+                .control(it.id)?
+                .with(admin.patience().await)
+                .roles()
+                .await
+        };
+        (it.id, roles.await)
+    });
+    let (mut listed, mut gaps) = (InFiles::new(), Vec::new());
+    for (id, answer) in join_all(asked).await {
+        match answer {
+            Ok(keys) => {
+                let is_member = |key: &Listed| {
+                    key.roles == ["node"] && list.members.iter().any(|it| it.key == key.key)
+                };
+                keys.into_iter()
+                    .filter(|it| !is_member(it))
+                    .for_each(|it| listed.entry(it).or_default().push(id));
+            }
+            Err(status) if needs_upgrade(&status) => gaps.push(format!(
+                "node {id} needs an upgrade to list its file of roles"
+            )),
+            Err(status) if status.code() == Code::PermissionDenied => {
+                eprintln!(
+                    "only operators and administrators see the clients, and the keys in the files of roles"
+                );
+                return Default::default();
+            }
+            Err(status) => gaps.push(format!(
+                "the file of roles of node {id} is not listed ({})",
+                OneLine(status.message())
+            )),
+        }
+    }
+    (listed, gaps)
 }
 
 /// Adds a node.
@@ -62,7 +129,7 @@ pub async fn list(folder: &Path, json: bool) -> Result<String, Failure> {
 /// # Errors
 ///
 /// Returns an error if the node cannot be reached, or if its id belongs to another node.
-pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
+pub(crate) async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
     let id = member.id;
     change(folder, async |admin, cluster| {
         introduce(admin, cluster, id).await;
@@ -79,7 +146,7 @@ pub async fn add(folder: &Path, member: NewMember) -> Result<String, Failure> {
 /// # Errors
 ///
 /// Returns an error if the node is the only one, or if there is no such client.
-pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
+pub(crate) async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
     change(folder, async |_, cluster| {
         let changed = match who.parse() {
             Ok(id) => cluster.remove(id).await?.changed,
@@ -98,7 +165,7 @@ pub async fn remove(folder: &Path, who: &str) -> Result<String, Failure> {
 /// # Errors
 ///
 /// Returns an error if there is no such member.
-pub async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
+pub(crate) async fn replace(folder: &Path, id: u64) -> Result<String, Failure> {
     change(folder, async |admin, cluster| {
         introduce(admin, cluster, id).await;
         match cluster.replace(id).await {
@@ -144,7 +211,7 @@ pub async fn lead(folder: &Path, id: u64) -> Result<String, Failure> {
 /// # Errors
 ///
 /// Returns an error if the id belongs to a node.
-pub async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
+pub(crate) async fn token(folder: &Path, token: NewToken) -> Result<(), Failure> {
     let role = token.role;
     let admin = Admin::current(folder).await?;
     let text = create_token(folder, &admin.cluster().await?, token).await?;
@@ -240,14 +307,7 @@ async fn with_tokens<T, F: Future<Output = Result<T, Status>>>(
     let (_, channel) = best.ok_or("the folder knows no member: run `member ls` first")?;
     let done = call(TokensClient::new(channel.clone())).await;
     admin.close().await;
-    done.map_err(|status| match status.code() {
-        // A leader of an earlier release has no rule for the forwarded call, and denies it.
-        Code::Unimplemented | Code::PermissionDenied => {
-            format!("{status}; the command needs the role admin, and this release on all nodes")
-                .into()
-        }
-        _ => status.into(),
-    })
+    Ok(done?)
 }
 
 /// Tells a node without data who the members are. The file of the first node lists none of them.
@@ -299,10 +359,9 @@ const UNDO_REPLACE: &str =
 
 fn next_step(id: &str, token: &str, role: PeerRole) -> String {
     let mut text = format!(
-        "The token is a secret and works once. Its id is {id}. On the new machine:\n  {} join {token} FOLDER",
-        program()
+        "The token is a secret and works once. Its id is {id}. On the new machine:\n  blixard node join {token} FOLDER"
     );
-    // `node install` would use up the token of a client.
+    // `node install` refuses the token of a client.
     if role == PeerRole::Node {
         text += &format!(
             "\nOr, if the machine has the Debian package:\n  blixard node install --join {token}"
@@ -330,7 +389,7 @@ pub(super) async fn change(
     done
 }
 
-fn table(list: &ListResponse, drained: &[u64]) -> String {
+fn table(list: &ListResponse, drained: &[u64], listed: &InFiles) -> String {
     let mut rows =
         vec![["id", "role", "reachable", "iroh", "grpc", "data folder", ""].map(str::to_owned)];
     for member in &list.members {
@@ -355,6 +414,16 @@ fn table(list: &ListResponse, drained: &[u64]) -> String {
         for client in &list.clients {
             let name = OneLine(&client.name).to_string();
             rows.push([name, role(client.role).to_owned(), client.key.clone()]);
+        }
+        text += &format!("\n{}", aligned(&rows));
+    }
+    if !listed.is_empty() {
+        let mut rows = vec![["in the file of roles", "role", "key", "on nodes"].map(str::to_owned)];
+        for (it, nodes) in listed {
+            let nodes = Vec::from_iter(nodes.iter().map(u64::to_string)).join(",");
+            rows.push(
+                [it.name.clone(), it.roles.join(","), it.key.clone(), nodes].map(|it| or_dash(&it)),
+            );
         }
         text += &format!("\n{}", aligned(&rows));
     }
@@ -383,7 +452,7 @@ fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-fn to_json(list: &ListResponse, drained: &[u64]) -> String {
+fn to_json(list: &ListResponse, drained: &[u64], listed: &InFiles) -> String {
     let members = list.members.iter().map(|it| {
         format!(
             r#"{{"id":{},"role":"{}","reachable":"{}","key":{},"iroh":{},"grpc":{},"store":{},"maintenance":{}}}"#,
@@ -404,13 +473,16 @@ fn to_json(list: &ListResponse, drained: &[u64]) -> String {
             role(it.role)
         )
     });
+    let listed = json!(Vec::from_iter(listed.iter().map(
+        |(it, nodes)| json!({ "name": it.name, "roles": it.roles, "key": it.key, "nodes": nodes })
+    )));
     let members: Vec<String> = members.collect();
     let clients: Vec<String> = clients.collect();
     let leader = list
         .leader
         .map_or_else(|| "null".to_owned(), |id| id.to_string());
     format!(
-        "{{\"leader\":{leader},\"members\":[{}],\"clients\":[{}]}}\n",
+        "{{\"leader\":{leader},\"members\":[{}],\"clients\":[{}],\"inFiles\":{listed}}}\n",
         members.join(","),
         clients.join(",")
     )
@@ -450,8 +522,8 @@ const fn role(role: PeerRole) -> &'static str {
 /// # Errors
 ///
 /// Returns an error with the allowed units.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = blixard_rpc::duration::parse(text);
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let parsed = blixard_rpc::internal::parse_duration(text);
     parsed.ok_or_else(|| "allowed are durations such as 30s, 15m, 1h or 7d".to_owned())
 }
 
@@ -483,7 +555,7 @@ mod tests {
             }],
         };
         assert_eq!(
-            table(&list, &[]),
+            table(&list, &[], &InFiles::new()),
             "id  role    reachable  iroh           grpc  data folder\n\
              1   leader  yes        10.0.0.1:7000  -     -\n\
              12  joined  yes        10.0.0.1:7000  -     -\n\
@@ -491,7 +563,7 @@ mod tests {
              client  role    key\n\
              a\"\\n    viewer  07\n"
         );
-        let json = to_json(&list, &[]);
+        let json = to_json(&list, &[], &InFiles::new());
         assert!(
             json.starts_with(
                 r#"{"leader":1,"members":[{"id":1,"role":"leader","reachable":"yes","key":"","#
@@ -500,7 +572,7 @@ mod tests {
         );
         assert!(
             json.ends_with(
-                "\"clients\":[{\"name\":\"a\\\"\\u000A\",\"role\":\"viewer\",\"key\":\"07\"}]}\n"
+                "\"clients\":[{\"name\":\"a\\\"\\u000A\",\"role\":\"viewer\",\"key\":\"07\"}],\"inFiles\":[]}\n"
             ),
             "{json}"
         );

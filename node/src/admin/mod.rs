@@ -2,18 +2,19 @@
 
 pub(crate) mod address;
 pub(crate) mod authority;
-pub mod check;
+pub(crate) mod check;
 mod client_folder;
+pub mod consent;
 mod control;
 mod current;
 pub mod files;
+pub(crate) mod guests;
 mod host_address;
 mod host_names;
 pub(crate) mod hosts;
 pub mod init;
 pub mod install;
 pub mod join;
-pub mod last_copy;
 pub mod member;
 pub mod recover;
 pub mod repair;

@@ -1,11 +1,10 @@
-//! Administration of a cluster by a client: forms the cluster and prints the status of its members.
+//! Administration of a cluster by a client: reaches the members, and forms the cluster.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     CallOptions, Channel, Code, Pool, Status,
     runner::{Carry, DualChannel, DualConfig, Migration, MigrationStrategy, Prefer},
-    status::OneLine,
     transport::{
         grpc::{ClientTls, GrpcConnector, GrpcPeer},
         iroh::{Endpoint, IrohConnector},
@@ -178,7 +177,11 @@ impl Admin {
 
     /// Returns the options for calls that members answer at once, over the network of this client.
     pub(crate) async fn patience(&self) -> CallOptions {
-        CallOptions::new().deadline(PATIENCE + 2 * self.distance().await)
+        CallOptions::new().deadline(self.time_to_answer().await)
+    }
+
+    pub(super) async fn time_to_answer(&self) -> Duration {
+        PATIENCE + 2 * self.distance().await
     }
 
     /// Returns a client of the cluster service on the first member that responds. Members that lead or reach a leader take precedence, so that a
@@ -249,10 +252,32 @@ impl Admin {
     }
 }
 
-/// Returns whether the health of a node makes `node status` fail. That includes a disk that does not match its record.
+/// Returns the health of a node. Scripts ask directly after `begin` or a restart, so a node that
+/// [needs a repair](needs_repair) gets a moment to learn of the election.
+///
+/// # Errors
+///
+/// Fails if the node does not answer.
+pub async fn settled_health(
+    node: &NodeHealthClient,
+    allows_degraded: bool,
+) -> Result<CheckResponse, Status> {
+    let end = Instant::now() + PATIENCE / 2;
+    loop {
+        let health = node.check().await?;
+        if !needs_repair(&health, allows_degraded) || Instant::now() > end {
+            return Ok(health);
+        }
+        tokio::time::sleep(5 * PAUSE).await;
+    }
+}
+
+/// Returns whether the health of a node makes `node status` fail. A degraded node passes only with
+/// `allows_degraded`, and never with a disk or an image that does not match its record.
 #[must_use]
-pub fn needs_repair(health: &CheckResponse) -> bool {
+pub fn needs_repair(health: &CheckResponse, allows_degraded: bool) -> bool {
     health.state == ServingState::NotServing
+        || health.state != ServingState::Serving && !allows_degraded
         || health
             .components
             .iter()
@@ -326,66 +351,6 @@ pub async fn begin(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the status of each member.
-///
-/// # Errors
-///
-/// Returns an error if the folder does not contain a cluster, if no member knows a leader, if several lead, or if a member
-/// [needs a repair](needs_repair).
-pub async fn print(folder: &Path) -> Result<(), Failure> {
-    match &print_members(folder).await?[..] {
-        [] => Ok(()),
-        sick => Err(format!("the nodes {sick:?} do not serve: see their reasons").into()),
-    }
-}
-
-/// Prints the status of each member, and returns the members that need a repair.
-pub(crate) async fn print_members(folder: &Path) -> Result<Vec<u64>, Failure> {
-    let (mut has_leader, mut sick) = (false, Vec::new());
-    let admin = Admin::of(folder).await?;
-    let settled = Instant::now() + admin.distance().await + PATIENCE / 2;
-    for (id, channel) in &admin.channels {
-        let (health, status) = (
-            NodeHealthClient::new(channel.clone()).with(admin.patience().await),
-            NodeStatusClient::new(channel.clone()).with(admin.patience().await),
-        );
-        // Scripts run this command directly after `begin`, before the health of each member shows the election.
-        let found = loop {
-            match tokio::try_join!(health.check(), status.raft(), status.version()) {
-                Ok((node, ..)) if needs_repair(&node) && Instant::now() < settled => {
-                    tokio::time::sleep(5 * PAUSE).await
-                }
-                found => break found,
-            }
-        };
-        let (node, raft, build) = match found {
-            Ok(found) => found,
-            Err(error) => {
-                say!("node {id}: {error}");
-                continue;
-            }
-        };
-        say!(
-            "node {id}: {:?}; {:?} in term {}, {} entries applied; version {}",
-            node.state,
-            raft.role,
-            raft.term,
-            raft.applied_index.map_or(0, |index| index + 1),
-            OneLine(build.version)
-        );
-        sick.extend(needs_repair(&node).then_some(*id));
-        has_leader |= raft.leader.is_some();
-        for part in node.components {
-            let name = OneLine(part.name).to_string();
-            say!("  {name:<12} {:?} {}", part.state, OneLine(part.reason));
-        }
-    }
-    let single = admin.check_one_leader().await;
-    admin.close().await;
-    single?;
-    has_leader.then_some(sick).ok_or_else(|| NO_LEADER.into())
-}
-
 /// Error of a status without a leader.
 pub const NO_LEADER: &str = "no leader is known: a majority of the members must run and reach each other; \
      if a majority is lost for ever, use `node recover`";
@@ -394,9 +359,3 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Time for a connection through a relay at a round trip of more than one second.
 pub(super) const MAX_DISTANCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// Returns the options for calls that members answer at once.
-#[must_use]
-pub fn patience() -> CallOptions {
-    CallOptions::new().deadline(PATIENCE)
-}

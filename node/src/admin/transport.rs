@@ -6,7 +6,7 @@ use blixard_rpc::{Code, Context, Result, Status, runner::Transport};
 use futures_util::future::join_all;
 
 use super::status::Admin;
-use crate::control::{Control as _, Move, Report, SERVICES, Traffic, needs_upgrade, service_named};
+use crate::control::{Control as _, Move, Report, SERVICES, Traffic, service_named};
 
 /// Transports and traffic of one service in the whole cluster.
 #[derive(Debug, Default)]
@@ -31,10 +31,8 @@ pub async fn reports(admin: &Admin) -> Vec<(u64, Result<Report>)> {
             .report(&Context::background())
             .await
     };
-    let explain = |status| {
-        if needs_upgrade(&status) {
-            Status::failed_precondition("the node needs an upgrade")
-        } else if status.code() == Code::DeadlineExceeded {
+    let explain = |status: Status| {
+        if status.code() == Code::DeadlineExceeded {
             Status::unavailable("it does not answer; check that the node runs")
         } else {
             status

@@ -19,7 +19,7 @@ use super::format::ArchiveWriter;
 ///
 /// Otherwise, no data would be received while the disk is busy.
 #[derive(Debug)]
-pub struct Archiver {
+pub(crate) struct Archiver {
     steps: Sender<Step>,
     /// Ends early if a step fails. `None` after its error was returned.
     thread: Option<JoinHandle<io::Result<u64>>>,
@@ -36,7 +36,7 @@ enum Step {
 impl Archiver {
     /// Starts the thread, which writes at most `max_rate` MiB per second.
     #[must_use]
-    pub fn new(archive: ArchiveWriter, max_rate: NonZeroU32) -> Self {
+    pub(crate) fn new(archive: ArchiveWriter, max_rate: NonZeroU32) -> Self {
         let (steps, next) = channel(QUEUED);
         Self {
             steps,
@@ -49,7 +49,7 @@ impl Archiver {
     /// # Errors
     ///
     /// Returns the error of this step or of a previous one.
-    pub async fn begin(&mut self, path: String) -> io::Result<()> {
+    pub(crate) async fn begin(&mut self, path: String) -> io::Result<()> {
         self.send(Step::Begin { path }).await
     }
 
@@ -58,7 +58,7 @@ impl Archiver {
     /// # Errors
     ///
     /// Returns the error of this step or of a previous one.
-    pub async fn data(&mut self, data: Bytes) -> io::Result<()> {
+    pub(crate) async fn data(&mut self, data: Bytes) -> io::Result<()> {
         self.send(Step::Data(data)).await
     }
 
@@ -67,7 +67,7 @@ impl Archiver {
     /// # Errors
     ///
     /// Returns the error of this step or of a previous one.
-    pub async fn end(&mut self, size_bytes: u64) -> io::Result<()> {
+    pub(crate) async fn end(&mut self, size_bytes: u64) -> io::Result<()> {
         self.send(Step::End { size_bytes }).await
     }
 
@@ -76,13 +76,13 @@ impl Archiver {
     /// # Errors
     ///
     /// Returns an error if a step has failed.
-    pub async fn finish(mut self) -> io::Result<u64> {
+    pub(crate) async fn finish(mut self) -> io::Result<u64> {
         self.send(Step::Finish).await?;
         self.join().await
     }
 
     /// Deletes the incomplete archive.
-    pub async fn cancel(self) {
+    pub(crate) async fn cancel(self) {
         let Self { steps, thread } = self;
         drop(steps);
         if let Some(thread) = thread {

@@ -1,47 +1,17 @@
-//! Fingerprints of the disks that a backup lacks. A restore recognises their copies with them.
+//! Fingerprints of the disks that a backup of 0.1.1 or 0.1.2 lacks. A restore recognises their copies with them.
 
 use std::{
-    collections::BTreeSet,
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
     path::Path,
 };
 
-use blixard_rpc::small_file;
-use blixard_services::vm::BackedUpVm;
+use blixard_rpc::internal::small_file;
 
-use super::format::RECORDS;
-
-/// Adds the fingerprints to a folder with the copied machines of a node. The `faulty` files are not their disks.
-pub(crate) fn write(copy: &Path, images: &Path, faulty: &[String]) -> io::Result<()> {
-    // A missing disk must not prevent the backup of the other machines.
-    let lines = disks(copy)?.into_iter().filter(|it| !faulty.contains(it));
-    let lines = lines.filter_map(|name| Some(fingerprint(images, &name).ok()? + "\n"));
-    match String::from_iter(lines).as_str() {
-        "" => Ok(()),
-        text => fs::write(copy.join(FILE), text),
-    }
-}
-
-/// Returns the files in `images` that have the name of a disk in `copy`, but not its fingerprint.
-pub(crate) fn strangers(copy: &Path, images: &Path) -> io::Result<Vec<String>> {
-    // Backups from before 0.1.1 have no fingerprints.
+/// Returns whether the file with this name in `images` has a fingerprint in `copy`, the folder with the machines of a node.
+pub(crate) fn recognise(copy: &Path, images: &Path, name: &str) -> bool {
     let known = small_file::read_to_string(copy.join(FILE)).unwrap_or_default();
-    let is_stranger = |name: &String| match fingerprint(images, name) {
-        Ok(found) => !known.contains(&found),
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    };
-    Ok(disks(copy)?.into_iter().filter(is_stranger).collect())
-}
-
-fn disks(copy: &Path) -> io::Result<BTreeSet<String>> {
-    let machines =
-        BackedUpVm::read_all(&fs::read(copy.join(RECORDS))?).map_err(io::Error::other)?;
-    let disks = machines.into_iter().flat_map(|it| it.vm.spec.disks);
-    Ok(disks
-        .filter(|it| it.base.is_empty())
-        .map(|it| it.image)
-        .collect())
+    fingerprint(images, name).is_ok_and(|it| known.contains(&it))
 }
 
 /// Hashes the name, the size, the head and evenly spread blocks of a disk. Reading all of a large
@@ -72,7 +42,7 @@ const BLOCKS: u64 = 256;
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt as _;
+    use std::{collections::BTreeSet, os::unix::fs::FileExt as _};
 
     use super::*;
 

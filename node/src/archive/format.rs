@@ -3,7 +3,10 @@
 //! ```text
 //! backup.toml        format of the backup, first release that reads it, name of the cluster, and time
 //! state.snapshot     replicated data
-//! nodes/ID/..        machines of a node, and fingerprints of their disks in the image folder
+//! nodes/ID/machines.redb          records of a node's machines
+//! nodes/ID/run/UUID/              overlays (`diskN.qcow2`) and writable files (`fileN`) of a machine
+//! nodes/ID/files/NAME             kernels, initrds and read-only disks
+//! nodes/ID/images/HASH/content    base images, with their names and readers in `item`
 //! omitted.txt        nodes, machines and snapshots that were left out; earlier releases lack it
 //! BLAKE3SUMS         checksum and path of each file before
 //! ```
@@ -25,7 +28,7 @@ use crate::quoted::quoted;
 
 /// Description of a backup: its first file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Description {
+pub(crate) struct Description {
     /// Name of the cluster.
     pub cluster: String,
     /// Time at which the backup began, in the format of RFC 3339.
@@ -34,7 +37,7 @@ pub struct Description {
 
 /// Returns the text of [`DESCRIPTION`] for a backup that begins now.
 #[must_use]
-pub fn describe(cluster: &str) -> String {
+pub(crate) fn describe(cluster: &str) -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let seconds = since.unwrap_or_default().as_secs();
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
@@ -52,7 +55,7 @@ pub fn describe(cluster: &str) -> String {
 
 /// Writes an archive. The file appears under its name when it is complete.
 #[derive(Debug)]
-pub struct ArchiveWriter {
+pub(crate) struct ArchiveWriter {
     out: Sink,
     /// Content of [`SUMS`].
     sums: String,
@@ -76,7 +79,7 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if the file exists or cannot be written.
-    pub fn create(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path) -> io::Result<Self> {
         Ok(Self {
             out: Sink::create(path)?,
             sums: String::new(),
@@ -89,7 +92,7 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if the data of the previous file is incomplete, if the path is invalid, or if the disk is full.
-    pub fn begin(&mut self, path: &str) -> io::Result<()> {
+    pub(crate) fn begin(&mut self, path: &str) -> io::Result<()> {
         if let Some(Current { path, .. }) = &self.current {
             return Err(damaged(&format!(
                 "the node has sent only a part of {path:?}"
@@ -118,7 +121,7 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if no file has begun, or if the disk is full.
-    pub fn data(&mut self, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn data(&mut self, data: &[u8]) -> io::Result<()> {
         let current = self.current.as_mut().ok_or_else(no_file)?;
         current.hasher.update(data);
         self.out.write_all(data)
@@ -129,7 +132,7 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if the file has another size than `size_bytes`, or if the disk is full.
-    pub fn end(&mut self, size_bytes: u64) -> io::Result<()> {
+    pub(crate) fn end(&mut self, size_bytes: u64) -> io::Result<()> {
         let mut current = self.current.take().ok_or_else(no_file)?;
         let received = current.hasher.count();
         if received != size_bytes {
@@ -155,7 +158,7 @@ impl ArchiveWriter {
     /// # Errors
     ///
     /// Returns an error if the last file is incomplete or if the disk is full.
-    pub fn finish(mut self) -> io::Result<u64> {
+    pub(crate) fn finish(mut self) -> io::Result<u64> {
         let sums = std::mem::take(&mut self.sums);
         self.begin(SUMS)?;
         self.data(sums.as_bytes())?;
@@ -177,7 +180,7 @@ fn no_file() -> io::Error {
 /// # Errors
 ///
 /// Returns `InvalidData` with the problem if the archive is incomplete, was changed, or has a newer format, and the errors of `each`.
-pub fn read(
+pub(crate) fn read(
     path: &Path,
     mut each: impl FnMut(&Path, u64, &mut dyn Read) -> io::Result<()>,
 ) -> io::Result<Description> {
@@ -291,7 +294,7 @@ fn parse(text: &str) -> io::Result<Description> {
 }
 
 /// Checks that a path stays below the folder to which an archive is extracted.
-fn check_path(path: &Path) -> io::Result<()> {
+pub(crate) fn check_path(path: &Path) -> io::Result<()> {
     let is_normal = |part| matches!(part, Component::Normal(_));
     if path
         .to_str()
@@ -327,10 +330,33 @@ impl<R: Read> Read for Hashing<R> {
     }
 }
 
+/// Returns the path of a base image in the folder of a node.
+pub(crate) fn image_path(hash: &str) -> String {
+    format!("{IMAGES}/{hash}/content")
+}
+
+/// Returns the path of a file that machines only read, in the folder of a node.
+pub(crate) fn file_path(name: &str) -> String {
+    // A header of tar holds a path of 100 bytes.
+    match name.len() <= 64
+        && name
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"._-+".contains(&it))
+    {
+        true => format!("files/{name}"),
+        false => format!(
+            "files/={:.32}",
+            blake3::hash(name.as_bytes()).to_hex().as_str()
+        ),
+    }
+}
+
+/// Name of the folder with the base images, in the folder of a node. Each is an item of the trash.
+pub(crate) const IMAGES: &str = "images";
 /// Name of the first file.
-pub const DESCRIPTION: &str = "backup.toml";
+pub(crate) const DESCRIPTION: &str = "backup.toml";
 /// Name of the file with the replicated data.
-pub const STATE: &str = "state.snapshot";
+pub(crate) const STATE: &str = "state.snapshot";
 /// Name of the file with the records of the machines, in the folder of a node.
 pub(crate) const RECORDS: &str = "machines.redb";
 /// Name of the file with one line for each omission that the records do not show.

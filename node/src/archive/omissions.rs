@@ -10,9 +10,9 @@ use std::{
 };
 
 use blixard_rpc::status::OneLine;
-use blixard_services::vm::BackedUpVm;
+use blixard_services::vm::{BackedUpVm, OwnDisk};
 
-use super::format::{OMITTED, RECORDS};
+use super::format::{OMITTED, RECORDS, file_path, image_path};
 
 /// Paths of the files in an archive, with the content of the files that describe its omissions.
 #[derive(Default)]
@@ -64,8 +64,8 @@ impl Omissions {
         nodes.collect()
     }
 
-    /// Describes the omissions and their remedy. Returns `None` if the backup is complete.
-    pub(crate) fn report(&self) -> io::Result<Option<String>> {
+    /// Returns one line for each omission.
+    pub(crate) fn lines(&self) -> io::Result<Vec<String>> {
         let mut lines = Vec::new();
         for (node, machines) in self.machines()? {
             for machine in machines {
@@ -74,15 +74,38 @@ impl Omissions {
                 lines.extend(needs.map(|it| format!("node {node}: {it} of the machine {name}")));
             }
         }
-        let remedy = if lines.is_empty() { "" } else { REMEDY };
+        lines.extend(self.noted());
+        Ok(lines)
+    }
+
+    /// Returns the omissions that the records of the machines do not show.
+    pub(crate) fn noted(&self) -> Vec<String> {
         let added = self.files.get(Path::new(OMITTED));
-        let added = added.map_or_else(|| UNKNOWN.into(), |it| String::from_utf8_lossy(it));
-        lines.extend(added.lines().map(str::to_owned));
-        let lines: String = lines
-            .iter()
-            .map(|it| format!("\n  {}", OneLine(it)))
-            .collect();
-        Ok((!lines.is_empty()).then(|| format!("Missing in the backup:{lines}{remedy}")))
+        added
+            .map_or_else(|| UNKNOWN.into(), |it| String::from_utf8_lossy(it))
+            .lines()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Returns whether the archive has this file in the folder of a node.
+    pub(crate) fn has(&self, node: u64, path: impl AsRef<Path>) -> bool {
+        self.files
+            .contains_key(&Path::new(&format!("nodes/{node}")).join(path))
+    }
+
+    /// Returns the positions of the machine's writable files that the archive has.
+    pub(crate) fn carried(&self, node: u64, machine: &BackedUpVm) -> Vec<u32> {
+        let files = (0..)
+            .zip(&machine.vm.spec.disks)
+            .filter(|(_, it)| !it.read_only && it.base.is_empty());
+        let carried = files.filter(|(index, it)| {
+            self.has(
+                node,
+                machine.folder.join(OwnDisk::copy_name(*index as usize, it)),
+            )
+        });
+        carried.map(|it| it.0).collect()
     }
 
     pub(crate) fn has_overlays(&self, node: u64, machine: &BackedUpVm) -> bool {
@@ -96,17 +119,35 @@ impl Omissions {
     /// because nodes refuse backing files.
     fn needs(&self, node: u64, machine: &BackedUpVm) -> Vec<String> {
         let spec = &machine.vm.spec;
-        let booted = spec.kernel.iter();
-        let booted = booted.flat_map(|it| [("kernel", &it.kernel), ("initrd", &it.initrd)]);
-        let disks = spec.disks.iter().map(|disk| match disk.read_only {
-            _ if !disk.base.is_empty() => ("base image", &disk.base),
-            true => ("read-only disk", &disk.image),
-            false => ("writable disk", &disk.image),
+        let carried = self.carried(node, machine);
+        let booted = spec
+            .kernel
+            .iter()
+            .flat_map(|it| [("kernel", &it.kernel), ("initrd", &it.initrd)]);
+        let booted = booted.map(|(kind, name)| {
+            (
+                kind,
+                name,
+                name.is_empty() || self.has(node, file_path(name)),
+            )
         });
-        let named = booted.chain(disks).filter(|(_, name)| !name.is_empty());
-        let mut needs: Vec<_> = named
-            .map(|(kind, name)| format!("the {kind} {name}"))
-            .collect();
+        let disks = (0..)
+            .zip(&spec.disks)
+            .map(|(index, disk)| match disk.read_only {
+                _ if !disk.base.is_empty() => (
+                    "base image",
+                    &disk.base,
+                    self.has(node, image_path(&disk.base)),
+                ),
+                true => (
+                    "read-only disk",
+                    &disk.image,
+                    self.has(node, file_path(&disk.image)),
+                ),
+                false => ("writable disk", &disk.image, carried.contains(&index)),
+            });
+        let missing = booted.chain(disks).filter(|it| !it.2);
+        let mut needs = Vec::from_iter(missing.map(|(kind, name, _)| format!("the {kind} {name}")));
         if !self.has_overlays(node, machine) {
             needs.push(format!("a lost disk in {}", machine.folder.display()));
         }
@@ -114,7 +155,13 @@ impl Omissions {
     }
 }
 
-const REMEDY: &str = "\nRestored machines do not start without these files. Keep a copy of each node's image folder, and copy writable disks while their machines are stopped.";
+/// Lists omissions below a heading.
+pub(crate) fn report(heading: &str, lines: &[String]) -> String {
+    lines.iter().fold(format!("{heading}:"), |text, it| {
+        format!("{text}\n  {}", OneLine(it))
+    })
+}
+
 const UNKNOWN: &str = "possibly nodes that `--nodes` has left out, and snapshots of running machines: the release that wrote the backup did not record them";
 /// Maximum size of the records and notices of all nodes, which are held in memory.
 const MAX_KEPT_BYTES: usize = 1 << 30;

@@ -9,11 +9,17 @@ use std::{
 
 use blixard_raft_transport::openraft::StateExport;
 use blixard_rpc::{Status, Streaming};
-use blixard_services::cluster::{BackUpResponse, BackupFile, BackupPart};
+use blixard_services::{
+    cluster::{BackUpResponse, BackupFile, BackupPart},
+    image::ImageHost,
+    vm::{Qemu, VmHost},
+};
 use tokio::{runtime::Handle, task::spawn_blocking};
 
+use super::format::{IMAGES, file_path, image_path};
+
 /// File that a node sends.
-pub struct Provided {
+pub(crate) struct Provided {
     path: String,
     content: Box<dyn Read + Send>,
 }
@@ -21,7 +27,7 @@ pub struct Provided {
 impl Provided {
     /// Provides a text.
     #[must_use]
-    pub fn text(path: &str, text: String) -> Self {
+    pub(crate) fn text(path: &str, text: String) -> Self {
         Self {
             path: path.to_owned(),
             content: Box::new(Cursor::new(text)),
@@ -30,7 +36,7 @@ impl Provided {
 
     /// Provides the replicated data.
     #[must_use]
-    pub fn state(path: &str, state: StateExport) -> Self {
+    pub(crate) fn state(path: &str, state: StateExport) -> Self {
         Self {
             path: path.to_owned(),
             content: Box::new(state),
@@ -42,7 +48,7 @@ impl Provided {
     /// # Errors
     ///
     /// Returns an error if a file cannot be read.
-    pub fn folder(folder: &Path) -> io::Result<Vec<Self>> {
+    pub(crate) fn folder(folder: &Path) -> io::Result<Vec<Self>> {
         let (mut files, mut open) = (Vec::new(), vec![folder.to_owned()]);
         while let Some(next) = open.pop() {
             for entry in fs::read_dir(next)? {
@@ -72,9 +78,60 @@ impl fmt::Debug for Provided {
     }
 }
 
+/// Copies the machines of a node to the folder `copy`. Returns the omissions that the records do not
+/// show, and the open files, which stay readable after the folder was deleted.
+pub(crate) async fn machines(
+    machines: &VmHost<Qemu>,
+    images: Option<&ImageHost>,
+    copy: &Path,
+) -> Result<(Vec<String>, Vec<Provided>), Status> {
+    let (copied, mut files, mut others) = (machines.back_up(copy).await?, Vec::new(), Vec::new());
+    for hash in &copied.bases {
+        // The records show which images the archive lacks.
+        if let Some(images) = images
+            && let Ok((label, content)) = images.back_up(hash).await
+        {
+            files.push(Provided {
+                path: format!("{IMAGES}/{hash}/item"),
+                content: Box::new(Cursor::new(label)),
+            });
+            others.push((image_path(hash), content));
+        }
+    }
+    others.extend(
+        copied
+            .files
+            .into_iter()
+            .map(|(name, path)| (file_path(&name), path)),
+    );
+    let copy = copy.to_owned();
+    let opened = spawn_blocking(move || {
+        files.splice(0..0, Provided::folder(&copy)?);
+        for (path, file) in others {
+            files.push(Provided {
+                path,
+                content: Box::new(File::open(file)?),
+            });
+        }
+        Ok(files)
+    });
+    let files = opened.await.map_err(io::Error::other).flatten();
+    let files = files.map_err(|error| {
+        Status::data_loss(format!("the copy of the machines cannot be read: {error}"))
+    })?;
+    let faulty = copied.faulty_files.iter().map(|file| {
+        format!("the real disk {file}, which is not in the image folder either: see `node status`")
+    });
+    let without = copied
+        .without_snapshots
+        .iter()
+        .map(|name| format!("the snapshots of the machine {name}, because it runs"));
+    Ok((faulty.chain(without).collect(), files))
+}
+
 /// Sends notices, and then files, one after the other. A single thread reads and sends them.
 #[must_use]
-pub fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpResponse> {
+pub(crate) fn send(notices: Vec<String>, files: Vec<Provided>) -> Streaming<BackUpResponse> {
     let (parts, stream) = Streaming::strict_channel(QUEUED);
     let runtime = Handle::current();
     spawn_blocking(move || {

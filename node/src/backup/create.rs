@@ -21,7 +21,7 @@ use crate::{
     Failure,
     admin::status::Admin,
     archive::{self, ArchiveWriter, Description, Omissions, archiver::Archiver},
-    control::{Fate, needs_upgrade},
+    control::Fate,
     monitor::inventory,
     output::say,
 };
@@ -39,23 +39,24 @@ pub enum Nodes {
 pub const DEFAULT_RATE: NonZeroU32 = NonZeroU32::new(105).unwrap();
 
 /// Creates a backup of a running cluster. It contains every write that was acknowledged before the call, and the machines of the nodes.
-/// The nodes send at most `max_rate` MiB per second. Prints the files and machines that the backup
-/// lacks.
+/// The nodes send at most `max_rate` MiB per second.
 ///
 /// # Errors
 ///
-/// Returns an error and leaves no file if the cluster has no leader, if a node that `nodes` names does not respond, or if the archive cannot be written.
+/// Returns an error and leaves no file if the cluster has no leader, or if the archive cannot be written.
+/// The same applies if the archive would lack anything of the chosen nodes, unless `allows_partial` is set.
 pub async fn create(
     folder: &Path,
     path: &Path,
     nodes: &Nodes,
     max_rate: NonZeroU32,
+    allows_partial: bool,
 ) -> Result<(), Failure> {
     let archive = ArchiveWriter::create(path)?;
     // TCP carries large files with about half the processor time of QUIC.
     let admin = Admin::updated(Prefer::Grpc, folder).await?.0;
     let mut archive = Archiver::new(archive, max_rate);
-    let written = write_all(&admin, &mut archive, folder, nodes).await;
+    let written = write_all(&admin, &mut archive, folder, nodes, allows_partial).await;
     admin.close().await;
     let (chosen, missing) = match written {
         Ok(written) => written,
@@ -79,8 +80,8 @@ pub async fn create(
     } else {
         say!("{} {content}", path.display());
     }
-    if let Some(missing) = missing {
-        eprintln!("{missing}");
+    if !missing.is_empty() {
+        eprintln!("{}", archive::report(MISSING, &missing));
     }
     Ok(())
 }
@@ -91,7 +92,8 @@ async fn write_all(
     archive: &mut Archiver,
     folder: &Path,
     nodes: &Nodes,
-) -> Result<(BTreeSet<u64>, Option<String>), Failure> {
+    allows_partial: bool,
+) -> Result<(BTreeSet<u64>, Vec<String>), Failure> {
     let members = admin.cluster().await?.list().await?.members;
     let members = members
         .iter()
@@ -117,12 +119,35 @@ async fn write_all(
     if let Some(unknown) = chosen.difference(&members).next() {
         return Err(format!("the cluster has no node {unknown}, but {members:?}").into());
     }
+    // With `--nodes`, the operator has asked for a part.
+    let check = |omissions: &Omissions| -> Result<(), Failure> {
+        let mut lines = omissions.lines()?;
+        lines.retain(|line| {
+            *nodes == Nodes::All
+                || chosen
+                    .iter()
+                    .any(|id| line.starts_with(&format!("node {id}:")))
+        });
+        match lines.is_empty() || allows_partial {
+            true => Ok(()),
+            false => Err(format!(
+                "{}.\nNo archive was written. Remove the causes, or add --allow-partial.",
+                archive::report("the backup would lack", &lines)
+            )
+            .into()),
+        }
+    };
     let mut omissions = Omissions::default();
+    omissions.added();
+    for (id, why) in &absent {
+        omissions.add(*id, &format!("all machines, because {why}"))?;
+    }
+    check(&omissions)?;
     write(archive, &mut omissions, None, state(admin).await?).await?;
     for id in &chosen {
         let channel = admin.channels.get(id).ok_or_else(|| {
             format!(
-                "the address of node {id} is not known yet: run `node member ls {}`, and repeat the command",
+                "the address of node {id} is not known yet: run `blixard member ls {}`, and repeat the command",
                 folder.display()
             )
         })?;
@@ -138,16 +163,14 @@ async fn write_all(
             format!("the machines of node {id} cannot be read: {error}\nUse `--nodes` to choose other nodes, or `--nodes none`.")
         })?;
     }
-    for (id, why) in &absent {
-        omissions.add(*id, &format!("all machines, because {why}"))?;
-    }
     add_missing_machines(admin, &mut omissions).await?;
+    check(&omissions)?;
     let added = omissions.added();
     let size_bytes = added.len() as u64;
     archive.begin(archive::OMITTED.to_owned()).await?;
     archive.data(added.into()).await?;
     archive.end(size_bytes).await?;
-    Ok((chosen, omissions.report()?))
+    Ok((chosen, omissions.lines()?))
 }
 
 /// Returns the reason why a node cannot report its machines. A node that the folder does not know
@@ -170,10 +193,7 @@ async fn add_missing_machines(admin: &Admin, omissions: &mut Omissions) -> Resul
         let own = inventory::machines(&node).await.into_iter();
         missing.extend(own.map(|vm| (*id, vm, ", which was being moved, created or deleted")));
     }
-    let known = match admin.machines(None).await {
-        Err(status) if needs_upgrade(&status) => Vec::new(),
-        known => known?,
-    };
+    let known = admin.machines(None).await?;
     missing.extend(known.into_iter().map(|it| {
         (
             it.node,
@@ -202,17 +222,19 @@ async fn add_missing_machines(admin: &Admin, omissions: &mut Omissions) -> Resul
 ///
 /// # Errors
 ///
-/// Returns an error with the problem if the archive is truncated or was changed.
-pub fn verify(path: &Path) -> Result<(), Failure> {
+/// Returns an error with the problem if the archive is truncated or was changed, or if it is partial and
+/// `allows_partial` is not set.
+pub fn verify(path: &Path, allows_partial: bool) -> Result<(), Failure> {
     let (mut files, mut omissions) = (Vec::new(), Omissions::default());
     let Description { cluster, created } = archive::read(path, |file, size_bytes, data| {
         files.push((file.display().to_string(), size_bytes));
         omissions.note(file, data)
     })?;
-    let missing = omissions.report()?;
-    let state = match missing {
-        Some(_) => "undamaged, but partial",
-        None => "complete",
+    let missing = omissions.lines()?;
+    let state = if missing.is_empty() {
+        "complete"
+    } else {
+        "undamaged, but partial"
     };
     say!(
         "The backup of the cluster {} from {created} is {state}:",
@@ -221,10 +243,17 @@ pub fn verify(path: &Path) -> Result<(), Failure> {
     for (file, size_bytes) in files {
         say!("{size_bytes:>15} bytes  {file}");
     }
-    if let Some(missing) = missing {
-        say!("{missing}");
+    if missing.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    say!("{}", archive::report(MISSING, &missing));
+    match allows_partial {
+        true => Ok(()),
+        false => Err(
+            "the backup is partial: keep the earlier ones, or accept that with --allow-partial"
+                .into(),
+        ),
+    }
 }
 
 /// Asks the leader for the replicated data. During an election, waits for the next leader.
@@ -271,7 +300,7 @@ async fn write(
                 archive.data(data).await?;
             }
             BackupPart::End(size_bytes) => archive.end(size_bytes).await?,
-            // The records name these disks too. Nodes send the notice for earlier releases.
+            // The records name these disks too. Only nodes of earlier releases send the notice.
             BackupPart::Notice(text) if text.starts_with("the disk ") => {}
             BackupPart::Notice(text) => omissions.add(node.unwrap_or_default(), &text)?,
             BackupPart::Unknown => {
@@ -282,5 +311,6 @@ async fn write(
     Ok(())
 }
 
+const MISSING: &str = "Missing in the backup";
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);

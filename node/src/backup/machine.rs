@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use blixard_rpc::{Code, Context, Status, Streaming, status::OneLine};
-use blixard_services::vm::{Vms as _, VmsClient};
+use blixard_services::vm::VmsClient;
 use clap::Args;
 
 use super::{disk_files::DiskFiles, saved::Saved};
@@ -49,9 +49,9 @@ impl RestoreMachine {
     ///
     /// Fails if the name is in use, if the backup lacks the machine, or if no node can run it.
     pub async fn run(self, admin: &Admin, nodes: &[u64]) -> Result<(Placed, String), Failure> {
-        let saved = self.find().await?;
+        let mut saved = self.find().await?;
         let mut vm = saved.machine.vm.clone();
-        self.files.apply(&mut vm, nodes)?;
+        self.files.apply(&mut vm, nodes, &mut saved.carried)?;
         vm.name = self.new_name.unwrap_or(self.name);
         vm.reason = Some(saved.reason());
         let mut hardware = saved.machine.hardware.clone();
@@ -81,7 +81,8 @@ impl RestoreMachine {
             let is_result = |it: &Placed| {
                 it.fate == Fate::Kept
                     && nodes.contains(&it.node)
-                    && (&it.vm.reason, &it.vm.spec) == (&wanted.vm.reason, &wanted.vm.spec)
+                    && it.vm.reason == wanted.vm.reason
+                    && (it.vm.spec == wanted.vm.spec || !saved.carried.is_empty())
             };
             if let Some(earlier) = admin.records(Some(name)).await?.into_iter().find(is_result) {
                 return Ok((earlier, saved.created));
@@ -139,19 +140,12 @@ pub(super) async fn create_on_any(
 ) -> Result<Placed, Failure> {
     let (mut ranked, mut problems) = (Vec::new(), String::new());
     for node in nodes {
-        let (control, vms) = (
-            admin.control(*node)?,
-            VmsClient::new(admin.channels[node].clone()),
-        );
-        ranked.push((
-            vms.ensure_supported(&wanted.hardware).await,
-            node,
-            control,
-            vms,
-        ));
+        let control = admin.control(*node)?;
+        let vms = VmsClient::new(admin.channels[node].clone());
+        ranked.push((vms.ensure_supported(&wanted.hardware).await, node, control));
     }
     ranked.sort_by_key(|it| it.0.is_err());
-    for (support, node, control, vms) in ranked {
+    for (support, node, control) in ranked {
         let parts = || match saved {
             Some(saved) => saved.clone().disks(Some(wanted.clone())),
             None => Streaming::from_iter([DiskPart {
@@ -168,18 +162,11 @@ pub(super) async fn create_on_any(
             }
         };
         let status = match created {
-            // A node of 0.1.1 answers with the hardware of the request.
-            Ok(new) => {
-                return Ok(Placed {
-                    hardware: vms.get_hardware(new.vm.name.clone()).await?.hardware,
-                    ..new
-                });
-            }
+            Ok(new) => return Ok(new),
             Err(status) => status,
         };
         let why = match status.code() {
             Code::AlreadyExists => return Err(status.into()),
-            Code::Unimplemented => "it needs an upgrade for this command",
             _ => status.message(),
         };
         if !problems.contains(why) {

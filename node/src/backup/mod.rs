@@ -2,6 +2,7 @@
 
 mod create;
 mod disk_files;
+mod files;
 mod machine;
 mod recreate;
 pub mod restore;
@@ -10,4 +11,4 @@ mod saved;
 pub use create::{DEFAULT_RATE, Nodes, create, verify};
 pub use disk_files::DiskFiles;
 pub use machine::RestoreMachine;
-pub use recreate::{forget, recreate, recreate_with};
+pub use recreate::{forget, recreate};

@@ -16,28 +16,14 @@ use crate::{
     control::{Control as _, Fate, Placed, Recreation, recreation},
 };
 
-/// Creates a lost machine on one of `nodes`, without starting it. Returns the node, the machine, and
-/// a statement of the data that is lost. The machine appears with its settings and disks, or not at all.
+/// Creates a lost machine on one of the `chosen` nodes, without starting it. Returns the node, the machine, and a statement of the data
+/// that is lost. The machine appears with its settings and disks, or not at all. `files` are the operator's choice for disks that are files.
 ///
 /// # Errors
 ///
-/// Fails if the machine is not lost, if the backup lacks it, if no node has its images, or if one of
-/// its disks is a file. [`recreate_with`] accepts such a machine.
+/// Fails if the machine is not lost, if the backup lacks it, if no node has its images, if `files` lacks a disk, or if another machine
+/// uses one of the files.
 pub async fn recreate(
-    admin: &Admin,
-    name: &str,
-    nodes: &[u64],
-    backup: Option<&Path>,
-) -> Result<(u64, Vm, Vec<String>), Failure> {
-    recreate_with(admin, name, nodes, backup, &DiskFiles::default()).await
-}
-
-/// Creates a lost machine like [`recreate`], with the files that the operator has chosen as its disks.
-///
-/// # Errors
-///
-/// Also fails if `files` lacks a disk, or if another machine uses one of the files.
-pub async fn recreate_with(
     admin: &Admin,
     name: &str,
     chosen: &[u64],
@@ -70,7 +56,7 @@ async fn attempt(
 ) -> Result<(u64, Vm, Vec<String>), Failure> {
     let known = admin.records(Some(name)).await?;
     let work = recreation(name, &known)?;
-    let saved = match backup {
+    let mut saved = match backup {
         Some(path) => Some(
             found
                 .get_or_try_init(|| find(path, name, &known))
@@ -89,15 +75,34 @@ async fn attempt(
     };
     (wanted.vm.state, wanted.vm.reason) = (VmState::Created, saved.as_ref().map(Saved::reason));
     if let Some(saved) = &saved {
-        // An overlay belongs to the position of its disk.
-        wanted
-            .vm
-            .spec
-            .disks
-            .clone_from(&saved.machine.vm.spec.disks);
+        // A disk in the backup belongs to its position. Disks that were added since then follow.
+        let (old, disks) = (&saved.machine.vm.spec.disks, &mut wanted.vm.spec.disks);
+        if disks != old {
+            // A successor of the machine in the backup has its own names for the same files.
+            let later = if wanted.vm.uuid == saved.machine.vm.uuid {
+                0
+            } else {
+                old.len()
+            };
+            let added = Vec::from_iter(
+                disks
+                    .iter()
+                    .skip(later)
+                    .filter(|it| !old.contains(it))
+                    .cloned(),
+            );
+            *disks = [old.clone(), added].concat();
+        }
     }
-    files.apply(&mut wanted.vm, chosen)?;
-    // A leader up to 0.1.1 has dropped the bridge and the MAC address from the registry.
+    let mut carried = saved
+        .as_ref()
+        .map(|it| it.carried.clone())
+        .unwrap_or_default();
+    files.apply(&mut wanted.vm, chosen, &mut carried)?;
+    saved
+        .iter_mut()
+        .for_each(|it| it.carried.clone_from(&carried));
+    // A registry that 0.1.1 has stored lacks the bridge and the MAC address.
     let lacks_bridge =
         wanted.hardware.network == Network::Bridge && wanted.hardware.bridge.is_empty();
     if lacks_bridge {
@@ -110,11 +115,7 @@ async fn attempt(
         "no node can create {name}; a node needs its kernel, its disks and its base images (`blixard image share`)"
     );
     let new = create_on_any(admin, &nodes, &wanted, saved.as_ref(), &refusal).await?;
-    let mut losses = losses(
-        &new.vm,
-        new.node,
-        saved.as_ref().map(|it| it.created.as_str()),
-    );
+    let mut losses = losses(&new.vm, new.node, saved.as_ref());
     losses.extend(unsupported(&wanted.hardware, &new.hardware));
     if lacks_bridge && new.hardware.bridge.is_empty() {
         losses.push("the bridge, which `blixard vm edit --bridge` sets again".to_owned());
@@ -136,7 +137,7 @@ async fn complete(
         .get(name.to_owned())
         .await?
         .vm;
-    let Some(saved) = saved else {
+    let Some(mut saved) = saved else {
         let losses = if vm.state == VmState::Created {
             losses(&vm, node, None)
         } else {
@@ -144,7 +145,7 @@ async fn complete(
         };
         return Ok((node, vm, losses));
     };
-    let losses = losses(&vm, node, Some(&saved.created));
+    let losses = losses(&vm, node, Some(&saved));
     let bases = |vm: &Vm| {
         Vec::from_iter(
             vm.spec
@@ -154,6 +155,7 @@ async fn complete(
         )
     };
     if vm.state == VmState::Created && bases(&vm) == bases(&saved.machine.vm) {
+        saved.carried.clear();
         admin
             .control(node)?
             .restore_disks(&Context::background(), saved.disks(None))
@@ -223,7 +225,7 @@ fn unsupported(old: &Hardware, new: &Hardware) -> Vec<String> {
         .collect()
 }
 
-fn losses(vm: &Vm, node: u64, backup: Option<&str>) -> Vec<String> {
+fn losses(vm: &Vm, node: u64, backup: Option<&Saved>) -> Vec<String> {
     let disks = vm
         .spec
         .disks
@@ -231,12 +233,19 @@ fn losses(vm: &Vm, node: u64, backup: Option<&str>) -> Vec<String> {
         .enumerate()
         .filter(|it| !it.1.read_only);
     let disks = disks.map(|(index, disk)| match backup {
-        _ if disk.base.is_empty() => format!(
-            "all data of disk {index} that the file {} on node {node} lacks",
-            disk.image
+        _ if disk.base.is_empty()
+            && !backup.is_some_and(|it| it.carried.contains(&(index as u32))) =>
+        {
+            format!(
+                "all data of disk {index} that the file {} on node {node} lacks",
+                disk.image
+            )
+        }
+        Some(saved) if index < saved.machine.vm.spec.disks.len() => format!(
+            "all writes to disk {index} since the backup of {}",
+            saved.created
         ),
-        Some(time) => format!("all writes to disk {index} since the backup of {time}"),
-        None => format!("all writes to disk {index}, which is its base image again"),
+        _ => format!("all writes to disk {index}, which is its base image again"),
     });
     disks
         .chain(["the memory, the console output and the snapshots of the old machine".to_owned()])

@@ -5,13 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, members_in, restore};
+use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, recover, restore};
 use blixard_services::data_folder::DataFolder;
+use clap::Args;
 
+use super::files::Files;
 use crate::{
     Failure,
-    admin::recover::alive,
-    archive::{self, Omissions, RESTORED, RESTORING, fingerprints},
+    admin::recover::{alive, latest_term},
+    archive::{self, Omissions, RESTORED, RESTORING},
+    cluster::admission_store::DISMISS,
     config::NodeConfig,
     control::OwnFolder,
     durable,
@@ -19,21 +22,37 @@ use crate::{
     replica::Kv,
 };
 
-/// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join. With `machines_only`,
-/// the node gets only its machines, and can join a running cluster.
+/// Options of `node restore`.
+#[derive(Args, Clone, Copy, Debug, Default)]
+#[command(about = None, long_about = None)]
+pub struct Options {
+    /// Restores only the machines of the node, which then joins a running cluster
+    #[arg(long)]
+    pub machines_only: bool,
+    /// Keeps the roles of the clients and nodes that had joined, and the tokens, even if they were removed after the backup
+    #[arg(long, conflicts_with = "machines_only")]
+    pub keep_access: bool,
+    /// Restores the node even if its machines will lack files
+    #[arg(long)]
+    pub allow_partial: bool,
+}
+
+/// Creates the data folder of a node from a backup. The node then is a cluster of its own, which other nodes can join.
 ///
 /// # Errors
 ///
-/// Returns an error and changes nothing if the backup is damaged, or if the node has data already.
-pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Failure> {
-    let (config, _, server) = NodeConfig::load_all(file)?;
+/// Returns an error and changes nothing if the backup is damaged or does not bring the machines back whole, or if the node has data already.
+pub async fn run(path: &Path, file: &Path, options: Options) -> Result<(), Failure> {
+    let machines_only = options.machines_only;
+    let config = NodeConfig::load(file)?;
     let (id, data) = (config.node.id, &config.node.data);
     let me = config.own_member();
     let me = me.ok_or("the configuration file does not list the node itself")?;
     check_empty(data, machines_only)?;
     if !machines_only {
         let members: Vec<_> = config.members.iter().map(|it| (it.id, it.info())).collect();
-        let running = alive(&config, &server.network, &members).await?;
+        let running = alive(&config, &members).await?;
+        let running = Vec::from_iter(running.into_keys());
         if !running.is_empty() {
             return Err(format!(
                 "the nodes {running:?} run and have data: to restore only node {id}, use --machines-only; to return the cluster to the backup, stop them first, and move their data folders away; nothing was changed"
@@ -48,26 +67,52 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
     let done = (|| {
         let mut omissions = Omissions::default();
         let machines = extract(path, &draft.0, id, &mut omissions)?;
-        let missing = omissions.report()?;
-        if machines {
-            check_files(&config, &draft.0)?;
+        let files = match &config.vm {
+            Some(vm) => Files::plan(&omissions, id, &draft.0, &vm.images)?,
+            None => Files::default(),
+        };
+        let mut missing = omissions.noted();
+        missing.retain(|it| it.starts_with(&format!("node {id}:")) || !it.starts_with("node "));
+        missing.extend(files.missing.iter().cloned());
+        if !missing.is_empty() && !options.allow_partial {
+            let lacks = archive::report("the restored node would lack", &missing);
+            return Err(io::Error::other(format!(
+                "{lacks}.\nRemove the causes, or add --allow-partial; nothing was changed"
+            )));
         }
         let mut store = None;
         if !machines_only {
-            let options = StoreOptions::default().member(&config.raft.cluster, id);
+            let member = StoreOptions::default().member(&config.raft.cluster, id);
             let snapshot = SnapshotFile::open(draft.0.join(archive::STATE))?;
             let raft = draft.0.join("raft");
-            store = Some(restore(&raft, Kv, &options, &snapshot, me.info())?);
+            restore(&raft, Kv, &member, &snapshot, me.info())?;
+            store = Some(
+                recover(&raft, Kv, id, me.info())?
+                    .after_term(latest_term(&config))
+                    .finish()?,
+            );
         }
         // No node starts while this file exists, so the files beside it come from an interrupted restore.
         if data.join(RESTORING).exists() {
-            drop(["run", "raft"].map(|it| durable::Draft(data.join(it))));
-            let _ = fs::remove_file(data.join(archive::RECORDS));
+            drop(["run", "raft", TRASH].map(|it| durable::Draft(data.join(it))));
+            for name in [archive::RECORDS, DISMISS] {
+                let _ = fs::remove_file(data.join(name));
+            }
         }
         durable::write_private(&data.join(RESTORING), "")?;
 
-        for name in ["run", archive::RECORDS, "raft"] {
-            match fs::rename(draft.0.join(name), data.join(name)) {
+        files.put(&draft.0, config.key_file())?;
+        if !machines_only && !options.keep_access {
+            durable::write_private(&data.join(DISMISS), "")?;
+        }
+        // The node takes the base images from its trash when it starts.
+        for (from, name) in [
+            ("run", "run"),
+            (archive::RECORDS, archive::RECORDS),
+            ("raft", "raft"),
+            (archive::IMAGES, TRASH),
+        ] {
+            match fs::rename(draft.0.join(from), data.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -92,9 +137,20 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
     drop((draft, opened));
     config.own_data()?;
     let (has_machines, missing) = done?;
-    if let Some(missing) = missing {
-        eprintln!("{missing}\n");
+    if !missing.is_empty() {
+        let lacks = archive::report("The restored node lacks", &missing);
+        eprintln!(
+            "{lacks}\nPut the files into the image folder. A machine uses such a disk after `blixard vm adopt NAME`.\n"
+        );
     }
+    let access = match options.keep_access {
+        true => {
+            "Peers that were removed after the backup may have their roles again: see `blixard member ls FOLDER`. Tokens that were used or revoked since then work again: see `node token FOLDER --list`."
+        }
+        false => {
+            "Only the keys in the file of roles have access. A key that was removed after the backup stays removed only if the file `.removed` beside the key of the node lists it: check the file of roles with `blixard member ls`. Other clients join again with new tokens; without an administrator, run `node repair admin`."
+        }
+    };
     let machines = if has_machines {
         "Its machines are stopped. Start them after you have checked that they do not run on another node."
     } else {
@@ -103,11 +159,11 @@ pub async fn run(path: &Path, file: &Path, machines_only: bool) -> Result<(), Fa
     let file = file.display();
     if machines_only {
         say!(
-            "Node {id} can join the cluster. {machines}\n  node run {file}\n  node member replace FOLDER {id}     # or `member add`, if the cluster does not know the node"
+            "Node {id} can join the cluster. {machines}\n  blixard node run {file}\n  blixard member replace FOLDER {id}     # or `member add`, if the cluster does not know the node"
         );
     } else {
         say!(
-            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  node member add FOLDER ID\nPeers that were removed after the backup have their roles again: see `node member ls FOLDER`. Tokens that were used or revoked since then work again: see `node token FOLDER --list`."
+            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  blixard node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  blixard member add FOLDER ID\n{access}"
         );
     }
     say!(
@@ -133,40 +189,10 @@ fn extract(path: &Path, to: &Path, id: u64, omissions: &mut Omissions) -> io::Re
             io::Error::new(error.kind(), format!("{}: {error}", place.display()))
         };
         durable::create_folder(place.parent().unwrap_or(to)).map_err(failed)?;
-        let mut options = fs::File::options();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut out = options.open(&place).map_err(failed)?;
-        io::copy(data, &mut out).map_err(failed)?;
-        durable::sync(&place).map_err(failed)?;
+        durable::write_sparse(&place, data).map_err(failed)?;
         omissions.note(file, fs::File::open(&place).map_err(failed)?)
     })?;
     Ok(has_machines)
-}
-
-/// Refuses to give the machines of another node the files of this host that only have the same names.
-fn check_files(config: &NodeConfig, draft: &Path) -> io::Result<()> {
-    let Some((me, vm)) = config.own_member().zip(config.vm.as_ref()) else {
-        return Ok(());
-    };
-    let files = fingerprints::strangers(draft, &vm.images)?;
-    if files.is_empty() {
-        return Ok(());
-    }
-    // The disks of the same node have changed since the backup if its machines have run.
-    let members = members_in(&SnapshotFile::open(draft.join(archive::STATE))?)?;
-    if members.get(&me.id).and_then(|it| it.field("key")) == Some(&me.key.to_string()) {
-        eprintln!(
-            "The backup does not recognise the files {files:?}. Before you start the machines, check that these are their disks.\n"
-        );
-        return Ok(());
-    }
-    Err(io::Error::other(format!(
-        "the backup may come from another host, and does not recognise the files {files:?} in {} as the disks of its machines: \
-         move them away, repeat the command, and then put the disks of the machines there; nothing was changed",
-        vm.images.display()
-    )))
 }
 
 /// Checks that a data folder is new. An interrupted restore may have left files.
@@ -198,3 +224,4 @@ fn check_empty(data: &Path, machines_only: bool) -> Result<(), Failure> {
 
 /// Folder for the files until all of them were checked.
 const DRAFT: &str = "restore.new";
+const TRASH: &str = "trash";

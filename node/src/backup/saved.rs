@@ -9,6 +9,7 @@ use blixard_rpc::Streaming;
 use blixard_services::vm::{BackedUpVm, Cause, Reason};
 use tokio::task::spawn_blocking;
 
+use crate::control::INTERRUPTED;
 use crate::{
     Failure,
     archive::{self, Omissions},
@@ -19,6 +20,8 @@ use crate::{
 pub(super) struct Saved {
     archive: PathBuf,
     has_overlays: bool,
+    /// Positions of the writable files that are sent with the overlays.
+    pub(super) carried: Vec<u32>,
     pub(super) node: u64,
     pub(super) created: String,
     pub(super) machine: BackedUpVm,
@@ -35,6 +38,7 @@ impl Saved {
                 all.extend(machines.into_iter().map(|machine| Self {
                     archive: archive.clone(),
                     has_overlays: files.has_overlays(node, &machine),
+                    carried: files.carried(node, &machine),
                     node,
                     created: created.to_string(),
                     machine,
@@ -69,7 +73,7 @@ impl Saved {
         .into())
     }
 
-    /// Returns the parts of the overlays, after one with the description `first`.
+    /// Returns the parts of the disks, after one with the description `first`.
     pub(super) fn disks(self, first: Option<Placed>) -> Streaming<DiskPart> {
         let (parts, stream) = Streaming::strict_channel(4);
         let folder = Path::new(&format!("nodes/{}", self.node)).join(&self.machine.folder);
@@ -79,12 +83,20 @@ impl Saved {
             if first.is_some() {
                 send(DiskPart {
                     saved: first,
+                    carried: self.carried.clone(),
                     ..DiskPart::default()
                 })?;
             }
             archive::read(&self.archive, |path, _, content| {
                 let file = path.strip_prefix(&folder).ok().and_then(Path::to_str);
-                let Some(file) = file.filter(|it| it.ends_with(".qcow2")) else {
+                let Some(file) = file.filter(|it| {
+                    it.ends_with(".qcow2")
+                        || *it == INTERRUPTED
+                        || self
+                            .carried
+                            .iter()
+                            .any(|index| *it == format!("file{index}"))
+                }) else {
                     return Ok(());
                 };
                 loop {
@@ -96,7 +108,7 @@ impl Saved {
                         machine: self.machine.vm.name.clone(),
                         file: file.to_owned(),
                         data: data.into(),
-                        saved: None,
+                        ..DiskPart::default()
                     })?;
                 }
             })?;

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use blixard_rpc::small_file;
+use blixard_rpc::internal::small_file;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519,
@@ -37,7 +37,7 @@ const CLOCK_DIFFERENCE: Duration = Duration::from_secs(60 * 60);
 const DAY: u64 = 24 * 60 * 60;
 
 /// File with the certificates of the authority, which all nodes and clients trust.
-pub const CERTIFICATE_FILE: &str = "authority.pem";
+pub(crate) const CERTIFICATE_FILE: &str = "authority.pem";
 
 /// File with the private key of the authority. Whoever can read it can issue certificates.
 pub const KEY_FILE: &str = "authority.key";

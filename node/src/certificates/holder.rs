@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::SystemTime};
 
-use blixard_rpc::{runner::TlsSettings, small_file};
+use blixard_rpc::{internal::small_file, runner::TlsSettings};
 use rcgen::{KeyPair, PublicKeyData as _};
 
 use super::{

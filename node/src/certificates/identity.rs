@@ -6,8 +6,8 @@ use std::{
 };
 
 use blixard_rpc::{
+    internal::small_file,
     runner::TlsSettings,
-    small_file,
     status::OneLine,
     transport::{
         grpc::key_link,

@@ -201,6 +201,26 @@ impl Admission {
         keys.map(str::to_owned).collect()
     }
 
+    /// Takes their roles from all peers except for the one with the key `own`, and deletes all tokens.
+    /// `member add` takes a node back. The keys in `removed` also lose their roles in the files of roles.
+    pub(crate) fn dismiss_all(&mut self, own: &str, removed: &BTreeSet<String>) {
+        let nodes = self
+            .peers()
+            .filter(|it| it.id().is_some() && !it.has_key(own) && !removed.contains(it.key()));
+        let (nodes, unknown) = (
+            Vec::from_iter(nodes.cloned()),
+            removed
+                .iter()
+                .filter(|it| *it != own)
+                .map(|it| Record::new(it)),
+        );
+        for peer in nodes.into_iter().chain(unknown) {
+            self.remove(peer);
+        }
+        self.0
+            .retain(|it| it.kind != TOKEN && (it.kind != PEER || it.has_key(own)));
+    }
+
     /// Removes a key of a node, like [`remove`](Self::remove).
     pub(crate) fn remove_node(&mut self, id: u64, key: &str) -> bool {
         self.remove(
@@ -335,7 +355,7 @@ fn unescaped(value: &str) -> String {
 }
 
 /// Field of a node that replaces a member: the key of that member.
-pub const REPLACES: &str = "replaces";
+pub(crate) const REPLACES: &str = "replaces";
 /// Field of a token: the key of the administrator who has created it.
 pub(crate) const ISSUER: &str = "issuer";
 /// Field of a token: the key of the peer that has joined with it.
@@ -346,7 +366,7 @@ const REMOVED: &str = "removed";
 const TOKEN: &str = "token";
 
 /// Maximum number of tokens, including those that expired recently.
-pub const MAX_TOKENS: usize = 1000;
+pub(crate) const MAX_TOKENS: usize = 1000;
 /// Time for which an expired token is remembered, so that its holder learns the reason.
 const KEPT_SECONDS: u64 = 7 * 24 * 60 * 60;
 

@@ -1,8 +1,9 @@
 //! [`AdmissionStore`]: the [`Admission`] in the replicated map, and its changes on the leader.
 
 use std::{
-    path::Path,
-    sync::Arc,
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::{Arc, MutexGuard, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -25,7 +26,7 @@ use super::{
 use crate::{
     Failure,
     certificates::authority::{Authority, CLIENT_VALIDITY, NODE_VALIDITY},
-    config::MemberSettings,
+    config::{MemberSettings, NodeConfig},
     replica::{
         RESERVED, Replica,
         api::{Found, KvError, Node as _},
@@ -34,7 +35,7 @@ use crate::{
 
 /// The [`Admission`] in the replicated map. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct AdmissionStore(Arc<Inner>);
+pub(crate) struct AdmissionStore(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -44,6 +45,15 @@ struct Inner {
     turn: Semaphore,
     /// Locked from reading a value until it is applied, so that no older value follows a newer one.
     applied: Mutex<Applied>,
+    /// Set after a restore, until the replicated value is without the peers of the backup.
+    dismissal: std::sync::Mutex<Option<Arc<Dismissal>>>,
+}
+
+#[derive(Debug)]
+struct Dismissal {
+    mark: PathBuf,
+    own_key: String,
+    removed: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -55,24 +65,37 @@ struct Applied {
 impl AdmissionStore {
     /// Creates the store. Its changes are applied to the roles of `gate`.
     #[must_use]
-    pub fn new(replica: Arc<Replica>, gate: Gate) -> Self {
+    pub(crate) fn new(replica: Arc<Replica>, gate: Gate) -> Self {
         Self(Arc::new(Inner {
             replica,
             gate,
             turn: Semaphore::new(1),
             applied: Mutex::default(),
+            dismissal: std::sync::Mutex::default(),
         }))
     }
 
-    /// Creates the store of a node with this data folder, and applies the stored roles. The node
+    /// Creates the store of a node, and applies the stored roles. The node
     /// must not serve before, because its access file may list removed peers.
     pub(crate) async fn open(
         replica: Arc<Replica>,
         gate: Gate,
-        data: &Path,
+        config: &NodeConfig,
     ) -> Result<Self, Failure> {
-        let store = Self::new(replica, gate);
-        store.0.applied.lock().await.revoked = Some(Revoked::open(data)?);
+        let (store, mark) = (Self::new(replica, gate), config.node.data.join(DISMISS));
+        let revoked = Revoked::open(&config.node.data, config.key_file())?;
+        if mark.try_exists()? {
+            let own_key = config
+                .own_member()
+                .map(|it| it.key.to_string())
+                .unwrap_or_default();
+            *store.dismissal() = Some(Arc::new(Dismissal {
+                mark,
+                own_key,
+                removed: revoked.earlier()?,
+            }));
+        }
+        store.0.applied.lock().await.revoked = Some(revoked);
         store.refresh().await?;
         Ok(store)
     }
@@ -82,8 +105,19 @@ impl AdmissionStore {
     /// # Errors
     ///
     /// Returns an error if the copy cannot be read.
-    pub async fn local(&self) -> Result<Admission> {
-        parsed(self.0.replica.local(key()).await)
+    pub(crate) async fn local(&self) -> Result<Admission> {
+        let dismissal = self.dismissal().clone();
+        Ok(without_dismissed(
+            parsed(self.0.replica.local(key()).await)?,
+            dismissal.as_deref(),
+        ))
+    }
+
+    fn dismissal(&self) -> MutexGuard<'_, Option<Arc<Dismissal>>> {
+        self.0
+            .dismissal
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the current value. This member must be the leader.
@@ -91,8 +125,12 @@ impl AdmissionStore {
     /// # Errors
     ///
     /// Returns `UNAVAILABLE` if another member is the leader.
-    pub async fn current(&self) -> Result<Admission> {
-        parsed(self.0.replica.get(key()).await)
+    pub(crate) async fn current(&self) -> Result<Admission> {
+        let dismissal = self.dismissal().clone();
+        Ok(without_dismissed(
+            parsed(self.0.replica.get(key()).await)?,
+            dismissal.as_deref(),
+        ))
     }
 
     /// Changes the value, and waits until a majority of the members has stored it. This member must be the leader.
@@ -103,9 +141,24 @@ impl AdmissionStore {
     /// # Errors
     ///
     /// Returns the error of `change`, or `UNAVAILABLE` if another member is the leader. The change may then have been made.
-    pub async fn change<T>(&self, change: impl FnOnce(&mut Admission) -> Result<T>) -> Result<T> {
+    pub(crate) async fn change<T>(
+        &self,
+        change: impl FnOnce(&mut Admission) -> Result<T>,
+    ) -> Result<T> {
         let _turn = self.0.turn.acquire().await;
         let before = self.current().await?;
+        let dismissal = self.dismissal().clone();
+        if let Some(dismissal) = dismissal {
+            self.0
+                .replica
+                .put(key(), before.to_string())
+                .await
+                .map_err(failed)?;
+            // The mark must be gone for good before a peer is admitted, or the next start would dismiss that peer too.
+            std::fs::remove_file(&dismissal.mark)
+                .and_then(|()| crate::durable::sync(&dismissal.mark.with_file_name(".")))?;
+            *self.dismissal() = None;
+        }
         let mut admission = before.clone();
         let done = change(&mut admission)?;
         if admission != before {
@@ -117,8 +170,12 @@ impl AdmissionStore {
     }
 
     /// Applies the changes of all members to the roles of this node, until the node stops.
-    pub async fn follow(self) {
+    pub(crate) async fn follow(self) {
         loop {
+            if self.dismissal().is_some() {
+                // This fails until the node leads.
+                let _ = self.change(|_| Ok(())).await;
+            }
             if let Err(error) = self.refresh().await {
                 tracing::warn!(error = %OneLine(&error), "the roles of the cluster cannot be read");
             }
@@ -131,7 +188,7 @@ impl AdmissionStore {
     /// # Errors
     ///
     /// Returns an error if the copy cannot be read.
-    pub async fn refresh(&self) -> Result<()> {
+    pub(crate) async fn refresh(&self) -> Result<()> {
         let applied = &mut *self.0.applied.lock().await;
         // The value is at least as new as the first status, and no newer than the second.
         let before = self.0.replica.status().await.map_err(failed)?;
@@ -156,17 +213,8 @@ impl AdmissionStore {
         }
     }
 
-    /// Adds a token, and returns the time at which it expires.
-    ///
-    /// # Errors
-    ///
-    /// Returns `ALREADY_EXISTS` if the id in the token belongs to a node, or `INVALID_ARGUMENT` with the name of the invalid setting.
-    pub async fn add_token(&self, new: &TokenRecord, members: &[u64]) -> Result<SystemTime> {
-        self.add_token_of(None, new, members).await
-    }
-
     /// Adds a token that ends when the peer with the key `issuer` is removed.
-    pub(crate) async fn add_token_of(
+    pub(crate) async fn add_token(
         &self,
         issuer: Option<&str>,
         new: &TokenRecord,
@@ -225,7 +273,7 @@ impl AdmissionStore {
     /// # Errors
     ///
     /// Returns an error if the token is not valid, or if the description of the peer is.
-    pub async fn admit(
+    pub(crate) async fn admit(
         &self,
         token: &TokenUse,
         members: &[MemberSettings],
@@ -381,6 +429,13 @@ fn refused(error: TokenError) -> Status {
     }
 }
 
+fn without_dismissed(mut admission: Admission, dismissal: Option<&Dismissal>) -> Admission {
+    if let Some(it) = dismissal {
+        admission.dismiss_all(&it.own_key, &it.removed);
+    }
+    admission
+}
+
 fn parsed(found: Result<Found, KvError>) -> Result<Admission> {
     let text = found.map_err(failed)?.value.unwrap_or_default();
     text.parse().map_err(Status::failed_precondition)
@@ -404,6 +459,8 @@ fn now() -> u64 {
     now.unwrap_or_default().as_secs()
 }
 
+/// File in a restored data folder. While it exists, the peers and tokens of the backup have no access.
+pub(crate) const DISMISS: &str = "dismiss-peers";
 /// Interval between checks for changes of other members.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Validity of a token, unless its creator chooses another one.

@@ -1,16 +1,18 @@
 //! [`Departure`]: the ways in which a host leaves the cluster.
 
-use blixard_rpc::{CallOptions, Result, call::Request, dispatch::BoxFuture};
+use blixard_rpc::{BoxFuture, CallOptions, Result, call::Request};
 
 /// The way in which a host leaves. The request of `Remove` has no field for it, so it travels as
 /// metadata, which earlier releases ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Departure {
-    /// A host that runs must have no machines.
+    /// The cluster must lose nothing with the host.
     #[default]
     Orderly,
     /// The host keeps its machines.
     Forced,
+    /// Another host takes the id, with a token that an administrator has created for that.
+    Replaced,
     /// The host is gone, and its machines are about to be given up.
     Lost,
 }
@@ -29,7 +31,7 @@ impl Departure {
 
     pub(crate) fn options(self) -> CallOptions {
         match self {
-            Self::Orderly => CallOptions::new(),
+            Self::Orderly | Self::Replaced => CallOptions::new(),
             Self::Forced => CallOptions::new().metadata(KEY, "force"),
             Self::Lost => CallOptions::new().metadata(KEY, "lost"),
         }

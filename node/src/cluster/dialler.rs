@@ -26,42 +26,21 @@ pub struct Dialler {
     preference: Migration,
     endpoint: Option<Endpoint>,
     network: NetworkConfig,
+    dual: DualConfig,
 }
 
 impl Dialler {
-    /// Creates the connectors with the keys and certificates of a node.
+    /// Creates the connectors with the keys and certificates of a node. `endpoint` has the settings of `config`.
     ///
     /// # Errors
     ///
     /// Returns an error if a certificate or its key is invalid.
     pub fn new(config: &NodeConfig, endpoint: Option<&Endpoint>) -> Result<Self, Failure> {
-        Self::over(config, endpoint, None)
-    }
-
-    /// Same as [`new`](Self::new), for an endpoint that was created with `network`.
-    pub(crate) fn with_network(
-        config: &NodeConfig,
-        endpoint: Option<&Endpoint>,
-        network: &NetworkConfig,
-    ) -> Result<Self, Failure> {
-        Self::over(config, endpoint, Some(network))
-    }
-
-    fn over(
-        config: &NodeConfig,
-        endpoint: Option<&Endpoint>,
-        network: Option<&NetworkConfig>,
-    ) -> Result<Self, Failure> {
-        let connector = |it| {
-            network
-                .cloned()
-                .into_iter()
-                .fold(IrohConnector::new(it), IrohConnector::network)
-        };
-        let iroh = endpoint.cloned().map(connector);
-        let tls = config.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
+        let network = &config.server.network;
+        let iroh =
+            endpoint.map(|endpoint| IrohConnector::new(endpoint.clone()).network(network.clone()));
         let mut grpc = None;
-        if let Some(tls) = tls
+        if let Some(tls) = config.server.tls()
             && let Some(authorities) = &tls.client_authorities_file
         {
             let client = ClientTls::authorities_file(authorities)?;
@@ -69,19 +48,18 @@ impl Dialler {
             let client = client.certificate_files(&tls.certificate_file, &tls.key_file)?;
             // Members call each other directly, also on a host that has a proxy for the internet.
             let connector = GrpcConnector::new().tls(client).without_proxy();
-            grpc = Some(
-                network
-                    .and_then(NetworkConfig::max_silence)
-                    .into_iter()
-                    .fold(connector, GrpcConnector::max_silence),
-            );
+            grpc = Some(match network.max_silence() {
+                Some(limit) => connector.max_silence(limit),
+                None => connector,
+            });
         }
         Ok(Self {
             iroh: iroh.map(|it| (it.clone(), Pool::new(it))),
             grpc: grpc.map(|it| (it.clone(), Pool::new(it))),
             preference: Migration::default(),
             endpoint: endpoint.cloned(),
-            network: network.cloned().unwrap_or_default(),
+            network: network.clone(),
+            dual: config.server.dual,
         })
     }
 
@@ -91,7 +69,7 @@ impl Dialler {
     ///
     /// Returns an error if a setting or the address of a member is invalid.
     pub fn transport(&self, config: &NodeConfig) -> Result<Transport, Failure> {
-        let mut network = Network::new();
+        let mut network = Network::new().dual(self.dual);
         if let Some((iroh, _)) = &self.iroh {
             network = network.iroh(iroh.clone());
         }
@@ -188,7 +166,7 @@ impl Dialler {
             (Some(iroh), Some(grpc)) => Ok(Channel::new(DualChannel::with_config(
                 iroh,
                 grpc,
-                DualConfig::default(),
+                self.dual,
                 self.preference.clone(),
             ))),
             (Some(iroh), None) => Ok(Channel::new(iroh)),

@@ -18,7 +18,7 @@ use crate::{config::MemberSettings, replica::Replica};
 ///
 /// Clones share the same channels.
 #[derive(Clone)]
-pub struct Directory(Arc<Inner>);
+pub(crate) struct Directory(Arc<Inner>);
 
 struct Inner {
     replica: Arc<Replica>,
@@ -31,7 +31,11 @@ struct Inner {
 impl Directory {
     /// Creates the directory of a replica, whose configuration file contains the members `configured`.
     #[must_use]
-    pub fn new(replica: Arc<Replica>, configured: Vec<MemberSettings>, dialler: Dialler) -> Self {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        configured: Vec<MemberSettings>,
+        dialler: Dialler,
+    ) -> Self {
         Self(Arc::new(Inner {
             replica,
             configured,
@@ -42,7 +46,7 @@ impl Directory {
 
     /// Returns the members. Before the node belongs to a cluster, these are the members in its configuration file.
     #[must_use]
-    pub fn members(&self) -> Vec<MemberSettings> {
+    pub(crate) fn members(&self) -> Vec<MemberSettings> {
         let membership = self.0.replica.membership();
         let members = membership.members();
         if members.is_empty() {
@@ -57,13 +61,13 @@ impl Directory {
 
     /// Returns whether the replicated membership contains a node with this id.
     #[must_use]
-    pub fn has_id(&self, id: u64) -> bool {
+    pub(crate) fn has_id(&self, id: u64) -> bool {
         self.0.replica.membership().members().contains_key(&id)
     }
 
     /// Returns whether the replicated membership contains this node. Earlier releases add members without their keys.
     #[must_use]
-    pub fn is_member(&self, id: u64, key: &str) -> bool {
+    pub(crate) fn is_member(&self, id: u64, key: &str) -> bool {
         let members = self.0.replica.membership().members();
         members.get(&id).is_some_and(|member| {
             let known = member.info.field("key");
@@ -132,7 +136,7 @@ impl Directory {
 
     /// Returns the description of a member in the configuration file.
     #[must_use]
-    pub fn configured(&self, id: u64) -> Option<&MemberSettings> {
+    pub(crate) fn configured(&self, id: u64) -> Option<&MemberSettings> {
         self.0.configured.iter().find(|it| it.id == id)
     }
 
@@ -141,7 +145,7 @@ impl Directory {
     /// # Errors
     ///
     /// Returns `NOT_FOUND` with the known members if there is no member with this id.
-    pub fn member(&self, id: u64) -> Result<MemberSettings> {
+    pub(crate) fn member(&self, id: u64) -> Result<MemberSettings> {
         let members = self.members();
         let known: Vec<u64> = members.iter().map(|it| it.id).collect();
         let member = members.into_iter().find(|it| it.id == id);
@@ -154,7 +158,7 @@ impl Directory {
     /// # Errors
     ///
     /// Returns an error if there is no such member, or if this node and the member have no transport in common.
-    pub fn channel(&self, id: u64) -> Result<Channel> {
+    pub(crate) fn channel(&self, id: u64) -> Result<Channel> {
         if self.0.replica.is_removed() {
             return Err(Status::failed_precondition(
                 "this node was removed from its cluster: call a member",

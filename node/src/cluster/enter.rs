@@ -17,7 +17,7 @@ use crate::durable::{create_folder, write_private};
 /// # Errors
 ///
 /// Returns an error if the folder cannot be written.
-pub fn prepare(data: &Path) -> io::Result<()> {
+pub(crate) fn prepare(data: &Path) -> io::Result<()> {
     create_folder(data)?;
     write_private(
         &data.join(MARK),
@@ -31,7 +31,7 @@ pub(crate) fn is_pending(data: &Path) -> bool {
 }
 
 /// Asks the other members to add this node, until it votes. Does nothing without the mark.
-pub async fn enter(data: &Path, id: u64, directory: Directory) {
+pub(crate) async fn enter(data: &Path, id: u64, directory: Directory) {
     let mark = data.join(MARK);
     if !mark.exists() {
         return;

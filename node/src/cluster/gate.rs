@@ -11,9 +11,8 @@ use std::{
 use blixard_rpc::{
     Dispatch, Layer, Peer, Result, Status,
     call::{KeyId, Request, Response, Standing},
-    codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
-    small_file,
+    internal::small_file,
+    message,
     status::OneLine,
 };
 use blixard_services::auth::{Access, Guarded, Peers, Policy, Role};
@@ -211,17 +210,34 @@ impl Gate {
         self.sources().covers(key, role)
     }
 
-    /// Returns the administrators that the access file lists, with their names and keys.
-    pub(crate) fn admins_in_file(&self) -> Vec<Record> {
+    /// Returns the keys in the file of roles, except for those that the cluster has removed.
+    pub(crate) fn listed(&self) -> Vec<Listed> {
         let sources = self.sources();
-        let listed = toml::from_str::<File>(&sources.file)
+        let peers = toml::from_str::<File>(&sources.file)
             .into_iter()
             .flat_map(|it| it.peers);
-        let listed = listed.filter_map(|(name, peer)| {
-            Some(Record::new(peer.get("key")?.as_str()?).with("name", name))
+        let listed = peers.filter_map(|(name, peer)| {
+            let key = peer.get("key")?.as_str()?.to_lowercase();
+            let roles = peer
+                .get("roles")?
+                .as_array()?
+                .iter()
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect();
+            (!sources.admission.is_removed(&key)).then_some(Listed { name, key, roles })
         });
-        listed
-            .filter(|it| sources.covers(it.key(), Role::Admin))
+        listed.collect()
+    }
+
+    /// Returns the administrators that the access file lists, with their names and keys.
+    pub(crate) fn admins_in_file(&self) -> Vec<Record> {
+        let admins = self
+            .listed()
+            .into_iter()
+            .filter(|it| self.covers(&it.key, Role::Admin));
+        admins
+            .map(|it| Record::new(&it.key).with("name", it.name))
             .collect()
     }
 
@@ -341,6 +357,19 @@ impl Sources {
     }
 }
 
+/// A key in a file of roles.
+#[message]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Listed {
+    /// Name of its section.
+    pub name: String,
+    /// The key.
+    pub key: String,
+    /// Its roles.
+    pub roles: Vec<String>,
+}
+
 /// The access file. [`Peers`] checks its content.
 #[derive(Deserialize)]
 struct File {
@@ -378,6 +407,10 @@ impl Layer for Gate {
         }
     }
 
+    fn is_rule(&self) -> bool {
+        true
+    }
+
     fn standing(&self, peer: &Peer) -> Option<Standing> {
         let standing = self.0.access.standing(peer);
         let has_token = standing == Some(Standing::Unknown) && self.token(peer).is_some();
@@ -409,12 +442,8 @@ impl<D: Dispatch> Dispatch for Gated<D> {
         self.guarded.dispatch(request).await
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     fmt, fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -12,11 +12,11 @@ use std::{
 
 use blixard_raft_transport::{Transport, openraft::MemberInfo};
 use blixard_rpc::{
-    CallOptions, Code, Context, Dispatch, Layer as _, Peer, Result, Status, Streaming,
+    CallOptions, Code, Context, Dispatch, Layer as _, Peer, Result, Status, Streaming, Terminal,
     call::{Request, Response, Standing},
     codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
-    small_file,
+    internal::small_file,
+    schema::{MethodDescriptor, ServiceDescriptor},
     status::OneLine,
 };
 use blixard_services::{
@@ -27,6 +27,7 @@ use blixard_services::{
         NewMember, NewPeer, NewToken, Operation, Outcome, RemoveResponse, ReplaceResponse,
         RevokeResponse, TokenRecord, TokenUse, TransferResponse,
     },
+    image::ImageHost,
     node::{NodeHealth as _, NodeHealthClient},
     status::ClusterSource as _,
     vm::{Qemu, VmHost},
@@ -46,7 +47,7 @@ use super::{
 };
 use crate::{
     archive::{
-        self, fingerprints,
+        self,
         provide::{self, Provided},
     },
     certificates::authority::KEY_FILE,
@@ -59,10 +60,10 @@ use crate::{
 /// The leader performs all operations, and the other members forward them. An operation that has begun continues if its caller disconnects,
 /// so that it is not left half done. If the leader fails, the same operation can be repeated.
 #[derive(Clone)]
-pub struct ClusterHost {
+pub(crate) struct ClusterHost {
     parts: Arc<Parts>,
     guard: Option<Arc<Guard>>,
-    images: Option<Arc<Path>>,
+    images: Option<ImageHost>,
     /// Key of the client for which this clone performs a call, if it is known.
     caller: Option<String>,
     departure: Departure,
@@ -71,7 +72,7 @@ pub struct ClusterHost {
 }
 
 /// Parts of a node that the cluster service uses.
-pub struct Parts {
+pub(crate) struct Parts {
     /// Replica of the node.
     pub replica: Arc<Replica>,
     /// Status of the cluster.
@@ -97,7 +98,7 @@ pub struct Parts {
 impl ClusterHost {
     /// Creates the service.
     #[must_use]
-    pub fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: Parts) -> Self {
         // Fails if no backup was interrupted.
         let _ = fs::remove_dir_all(&parts.copies);
         Self {
@@ -122,9 +123,9 @@ impl ClusterHost {
         self
     }
 
-    /// Sets the folder with the disks whose fingerprints a backup contains.
-    pub(crate) fn images(mut self, folder: Option<&Path>) -> Self {
-        self.images = folder.map(Arc::from);
+    /// Sets the images, of which a backup contains those that machines use.
+    pub(crate) fn images(mut self, images: Option<ImageHost>) -> Self {
+        self.images = images;
         self
     }
 
@@ -361,7 +362,7 @@ impl ClusterHost {
                 is_new
             }
             Some(_) if joined.get(REPLACES).is_some() => {
-                self.check_departure(id, Departure::Orderly).await?;
+                self.check_departure(id, Departure::Replaced).await?;
                 self.parts.replica.membership().replace(id, info).await?;
                 true
             }
@@ -557,7 +558,17 @@ impl ClusterHost {
                 changed |= match member.as_ref().filter(|it| it.key.to_string() == key) {
                     // With the addresses, `Add` can take the removal back.
                     Some(member) => admission.remove(peers::node(&peers::described(member))?),
-                    None => admission.remove_node(id, &key),
+                    // A recovery drops members, but not their records.
+                    None => match admission
+                        .peer(&key)
+                        .filter(|it| {
+                            it.id() == Some(id) && member.is_none() && it.get(REPLACES).is_none()
+                        })
+                        .cloned()
+                    {
+                        Some(joined) => admission.remove(joined),
+                        None => admission.remove_node(id, &key),
+                    },
                 };
             }
             Ok(changed)
@@ -651,7 +662,7 @@ impl ClusterHost {
                     None if peers::is_key(client) => Record::new(client),
                     None => {
                         return Err(Status::not_found(format!(
-                            "no client {client:?} has joined: use a name or a key that `node member ls` prints, or the key in an access file"
+                            "no client {client:?} has joined: use a name or a key that `blixard member ls` prints, or the key in an access file"
                         )));
                     }
                 };
@@ -690,7 +701,7 @@ impl ClusterHost {
             .id
             .filter(|id| token.token.replace && self.member(*id).is_some())
         {
-            self.check_departure(id, Departure::Orderly).await?;
+            self.check_departure(id, Departure::Replaced).await?;
         }
         let members: Vec<u64> = self
             .parts
@@ -701,7 +712,7 @@ impl ClusterHost {
             .collect();
         self.parts
             .admissions
-            .add_token_of(self.caller(), token, &members)
+            .add_token(self.caller(), token, &members)
             .await
     }
 
@@ -754,43 +765,13 @@ impl ClusterHost {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
         let copy = self.parts.copies.join(next.to_string());
-        let copied = machines.back_up(&copy).await;
-        let (images, copies) = (self.images.clone(), self.parts.copies.clone());
-        let opened = spawn_blocking(move || {
-            let files = copied.and_then(|copied| {
-                let noted = images.map_or(Ok(()), |it| {
-                    fingerprints::write(&copy, &it, &copied.faulty_files)
-                });
-                let files = noted
-                    .and_then(|()| Provided::folder(&copy))
-                    .map_err(|error| {
-                        Status::data_loss(format!(
-                            "the copy of the machines cannot be read: {error}"
-                        ))
-                    })?;
-                Ok((copied, files))
-            });
-            // Both fail if nothing was copied, and the second one also during another backup.
-            let _ = fs::remove_dir_all(&copy);
-            let _ = fs::remove_dir(copies);
-            files
-        });
-        let (copied, files) = opened
-            .await
-            .map_err(|error| Status::internal(error.to_string()))??;
-        let outside = copied.files.iter().map(|file| {
-            format!("the disk {file} is not in the backup, because it is in the folder of images: copy it while its machine is stopped")
-        });
-        let outside = outside.chain(copied.faulty_files.iter().map(|file| {
-            format!(
-                "the real disk {file}, which is not in the image folder either: see `node status`"
-            )
-        }));
-        let without = copied.without_snapshots.iter().map(|name| {
-            format!("the backup contains the disks of the machine {name}, but not its snapshots, because it runs")
-        });
+        let copied = provide::machines(machines, self.images.as_ref(), &copy).await;
+        let copies = self.parts.copies.clone();
+        // Both fail if nothing was copied, and the second one also during another backup.
+        let _ = spawn_blocking(move || (fs::remove_dir_all(copy), fs::remove_dir(copies))).await;
+        let (notices, files) = copied?;
         self.audit("takes a backup of the machines");
-        Ok(provide::send(outside.chain(without).collect(), files))
+        Ok(provide::send(notices, files))
     }
 
     async fn done(&self, operation: Operation) -> Result<bool> {
@@ -887,6 +868,17 @@ impl ClusterAdmin for ClusterHost {
                 "the caller must connect over iroh with the secret key of a token",
             ));
         };
+        if cx.metadata().get(JOINS_AS_NODE).is_some() {
+            let admission = self.parts.admissions.local().await?;
+            if admission
+                .tokens()
+                .any(|it| it.has_key(&key) && it.role() != Some(Role::Node))
+            {
+                return Err(Status::failed_precondition(
+                    "the token is for a client, and stays unused: create another one with `--role node`",
+                ));
+            }
+        }
         let token = TokenUse { key, peer };
         match self.perform(Operation::Join(token)).await? {
             Outcome::Joined(response) => Ok(response),
@@ -989,6 +981,12 @@ impl Dispatch for ClusterHost {
         ClusterAdminServer::new(host).dispatch(request).await
     }
 
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for ClusterHost {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         ClusterAdminServer::new(self.clone()).codec(service)
     }
@@ -1034,7 +1032,7 @@ fn action(operation: &Operation) -> String {
 
 fn no_member(id: u64) -> Status {
     Status::not_found(format!(
-        "the cluster has no member {id}: `node member ls` prints the members"
+        "the cluster has no member {id}: `blixard member ls` prints the members"
     ))
 }
 
@@ -1060,3 +1058,6 @@ const MAX_UNREAD_REMOVALS: usize = 64;
 const OPERATION_DEADLINE: Duration = Duration::from_secs(60);
 const PING_DEADLINE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Metadata of `Join`: the caller has no use for the token of a client.
+pub(crate) const JOINS_AS_NODE: &str = "blixard-joins-as-node";

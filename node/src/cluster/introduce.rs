@@ -23,7 +23,7 @@ use crate::{config::MemberSettings, replica::Members};
 /// nodes of earlier releases.
 ///
 /// What another member says may be outdated. When this node has the log of the leader, it forgets the nodes that are not members.
-pub struct Introducer {
+pub(crate) struct Introducer {
     /// Status of the cluster.
     pub status: Members,
     /// Members, and channels to them.
@@ -38,7 +38,7 @@ pub struct Introducer {
 
 impl Introducer {
     /// Learns members until the node stops.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         // The leader, and the last entry that it had when it was asked.
         let mut log_end = None;
         loop {

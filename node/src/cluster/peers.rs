@@ -17,7 +17,7 @@ use crate::config::MemberSettings;
 
 /// Returns the members and clients of the cluster.
 #[must_use]
-pub fn response(
+pub(crate) fn response(
     admission: &Admission,
     members: &[MemberSettings],
     standings: &BTreeMap<u64, MemberStanding>,
@@ -87,14 +87,14 @@ fn field(info: &MemberInfo, name: &str) -> String {
 
 /// Returns the information about a member that another member has described.
 #[must_use]
-pub fn member_info(member: &Member) -> MemberInfo {
+pub(crate) fn member_info(member: &Member) -> MemberInfo {
     let node = Record::new(&member.key).with("iroh", &member.iroh);
     info(&node.with("grpc", &member.grpc).with("tls", &member.tls))
 }
 
 /// Returns the information about a node for the replicated membership.
 #[must_use]
-pub fn info(node: &Record) -> MemberInfo {
+pub(crate) fn info(node: &Record) -> MemberInfo {
     let fields = ["key", "iroh", "grpc", "tls"].map(|name| (name, node.get(name)));
     let address = node.get("iroh").or_else(|| node.get("grpc"));
     let info = MemberInfo::new(address.unwrap_or_default());
@@ -106,7 +106,7 @@ pub fn info(node: &Record) -> MemberInfo {
 
 /// Describes a node from a configuration file for the operation `Add`.
 #[must_use]
-pub fn described(node: &MemberSettings) -> NewMember {
+pub(crate) fn described(node: &MemberSettings) -> NewMember {
     NewMember {
         id: node.id,
         key: node.key.to_string(),
@@ -121,7 +121,7 @@ pub fn described(node: &MemberSettings) -> NewMember {
 /// # Errors
 ///
 /// Returns `INVALID_ARGUMENT` with the name of the invalid field.
-pub fn node(new: &NewMember) -> Result<Record> {
+pub(crate) fn node(new: &NewMember) -> Result<Record> {
     check_key("key", &new.key)?;
     check_addresses(&new.iroh, &new.grpc)?;
     if !new.tls.is_empty() && !is_key(&new.tls) {
@@ -144,7 +144,7 @@ pub fn node(new: &NewMember) -> Result<Record> {
 /// # Errors
 ///
 /// Returns `INVALID_ARGUMENT` with the name of the invalid field.
-pub fn check_addresses(iroh: &str, grpc: &str) -> Result<()> {
+pub(crate) fn check_addresses(iroh: &str, grpc: &str) -> Result<()> {
     if !iroh.is_empty() && iroh.parse::<std::net::SocketAddr>().is_err() {
         return Err(Status::invalid_argument(format!(
             "iroh = {iroh:?}: allowed is an IP address with a port, such as 10.0.0.4:7000"
@@ -168,7 +168,7 @@ pub fn check_addresses(iroh: &str, grpc: &str) -> Result<()> {
 /// # Errors
 ///
 /// Returns `INVALID_ARGUMENT` with the name of the field.
-pub fn check_key(field: &str, key: &str) -> Result<()> {
+pub(crate) fn check_key(field: &str, key: &str) -> Result<()> {
     if is_key(key) && key.parse::<EndpointId>().is_ok() {
         return Ok(());
     }
@@ -179,14 +179,14 @@ pub fn check_key(field: &str, key: &str) -> Result<()> {
 
 /// Returns whether the text has the form of a key in an access file: 64 hexadecimal digits, for some keys after `sha256:`.
 #[must_use]
-pub fn is_key(text: &str) -> bool {
+pub(crate) fn is_key(text: &str) -> bool {
     let text = text.strip_prefix("sha256:").unwrap_or(text);
     text.len() == 64 && text.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// Returns the role of a peer for the messages of the cluster service.
 #[must_use]
-pub const fn role(role: Role) -> PeerRole {
+pub(crate) const fn role(role: Role) -> PeerRole {
     match role {
         Role::Viewer => PeerRole::Viewer,
         Role::Operator => PeerRole::Operator,
@@ -200,7 +200,7 @@ pub const fn role(role: Role) -> PeerRole {
 /// # Errors
 ///
 /// Returns `INVALID_ARGUMENT` if the role is missing or unknown.
-pub fn role_of(role: PeerRole) -> Result<Role> {
+pub(crate) fn role_of(role: PeerRole) -> Result<Role> {
     match role {
         PeerRole::Viewer => Ok(Role::Viewer),
         PeerRole::Operator => Ok(Role::Operator),
@@ -214,7 +214,7 @@ pub fn role_of(role: PeerRole) -> Result<Role> {
 
 /// Returns the error for an id that belongs to another node.
 #[must_use]
-pub fn in_use(id: u64) -> Status {
+pub(crate) fn in_use(id: u64) -> Status {
     Status::already_exists(format!(
         "the id {id} belongs to another node: choose another id, or replace the lost node with a token that was created with `--replace`"
     ))

@@ -22,6 +22,8 @@ use crate::durable;
 #[derive(Debug)]
 pub(crate) struct Revoked {
     file: PathBuf,
+    /// A copy beside the key of the node, which a restore finds after the data folder is gone.
+    spare: Option<PathBuf>,
     /// The log contains all the removals up to this index.
     index: u64,
     keys: BTreeSet<String>,
@@ -30,19 +32,35 @@ pub(crate) struct Revoked {
 
 impl Revoked {
     /// Reads the file in a data folder. The file exists after the first removal.
-    pub(crate) fn open(data: &Path) -> Result<Self, String> {
-        let file = data.join("revoked");
+    pub(crate) fn open(data: &Path, key: Option<&Path>) -> Result<Self, String> {
+        Self::read(
+            data.join("revoked"),
+            key.map(|it| durable::beside(it, ".removed")),
+        )
+    }
+
+    /// Returns the keys that this node has known as removed before it got its current data folder.
+    pub(crate) fn earlier(&self) -> Result<BTreeSet<String>, String> {
+        self.spare.clone().map_or_else(
+            || Ok(BTreeSet::new()),
+            |it| Self::read(it, None).map(|it| it.keys),
+        )
+    }
+
+    fn read(file: PathBuf, spare: Option<PathBuf>) -> Result<Self, String> {
         let read = match fs::read(&file) {
             Ok(bytes) => parse(&String::from_utf8_lossy(&bytes)).ok_or_else(|| DAMAGED.to_owned()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok((0, BTreeSet::new())),
             Err(error) => Err(error.to_string()),
         };
         let (index, keys) = read.map_err(|error| format!("{}: {error}", file.display()))?;
+        let is_saved = keys.is_empty() || spare.as_ref().is_none_or(|it| it.exists());
         Ok(Self {
             file,
+            spare,
             index,
             keys,
-            is_saved: true,
+            is_saved,
         })
     }
 
@@ -70,8 +88,17 @@ impl Revoked {
         }
         let head = format!("{HEAD}\n{}\n", self.index);
         let text = self.keys.iter().fold(head, |text, key| text + key + "\n");
-        let file = self.file.clone();
-        let saved = spawn_blocking(move || durable::replace(&file, &text)).await;
+        let (file, spare) = (self.file.clone(), self.spare.clone());
+        let saved = spawn_blocking(move || {
+            // The folder of the key may be read-only, which must not keep the removal from taking effect.
+            if let Some(spare) = spare
+                && let Err(error) = durable::replace(&spare, &text)
+            {
+                tracing::error!(file = ?spare, error = %OneLine(&error), "the removed keys cannot be saved for a restore: delete them from the file of roles");
+            }
+            durable::replace(&file, &text)
+        })
+        .await;
         match saved.map_err(io::Error::other).flatten() {
             Ok(()) => self.is_saved = true,
             Err(error) if is_changed => {

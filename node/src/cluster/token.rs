@@ -183,7 +183,7 @@ impl fmt::Debug for Token {
 
 /// Returns the bytes in hexadecimal digits.
 #[must_use]
-pub fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 

@@ -1,4 +1,4 @@
-//! [`MemberCommand`]: `node member`, `blixard node member` and `blixard member`.
+//! [`MemberCommand`]: the subcommands of `blixard member`.
 
 use std::{
     fmt::Display,
@@ -40,13 +40,13 @@ impl MemberCommand {
     #[must_use]
     pub fn folder(&self) -> Option<PathBuf> {
         let folder = match &self.action {
-            Action::Ls { folder } => folder,
+            Action::Ls { folder, .. } => folder,
             Action::Add { node, .. }
-            | Action::Replace(node)
+            | Action::Replace { node, .. }
             | Action::Lead(node)
             | Action::Drain(node)
             | Action::Resume(node)
-            | Action::Lost(node)
+            | Action::Lost { node, .. }
             | Action::Address { node, .. } => &node.folder,
             Action::Rm { peer, .. } => &peer.folder,
         };
@@ -60,17 +60,24 @@ impl MemberCommand {
     }
 
     /// Runs the command. Returns the list, as JSON if `json` is set, or a description of the change.
+    /// Also returns the error with which the program must end after it has printed a partial list.
     ///
     /// # Errors
     ///
     /// Returns the reason why the command has failed.
-    pub async fn run(self, folder: &Path, json: bool) -> Result<String, Failure> {
-        if let Action::Lost(node) | Action::Replace(node) = &self.action {
-            let is_replaced = matches!(self.action, Action::Replace(_));
-            hosts::confirm_loss(folder, node.value, is_replaced).await?;
+    pub async fn run(
+        self,
+        folder: &Path,
+        json: bool,
+    ) -> Result<(String, Option<Failure>), Failure> {
+        if let Action::Lost { node, yes } | Action::Replace { node, yes } = &self.action {
+            let is_replaced = matches!(self.action, Action::Replace { .. });
+            hosts::confirm_loss(folder, node.value, is_replaced, *yes).await?;
         }
-        match self.action {
-            Action::Ls { .. } => member::list(folder, json).await,
+        let text = match self.action {
+            Action::Ls { allow_partial, .. } => {
+                return member::list(folder, json, allow_partial).await;
+            }
             Action::Add {
                 node,
                 key,
@@ -92,26 +99,30 @@ impl MemberCommand {
             },
             Action::Drain(node) => hosts::drain(folder, node.value).await,
             Action::Resume(node) => hosts::resume(folder, node.value).await,
-            Action::Lost(node) => hosts::lose(folder, node.value).await,
+            Action::Lost { node, .. } => hosts::lose(folder, node.value).await,
             Action::Address {
                 node,
                 host,
                 iroh,
                 grpc,
             } => address::set(folder, node.value, host, [iroh, grpc]).await,
-            Action::Replace(node) => member::replace(folder, node.value).await,
+            Action::Replace { node, .. } => member::replace(folder, node.value).await,
             Action::Lead(node) => member::lead(folder, node.value).await,
-        }
+        };
+        Ok((text?, None))
     }
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Lists the members and the clients that have joined, and updates the list of nodes in the folder
+    /// Lists the members and all other keys that have a role, and updates the list of nodes in the folder
     #[command(after_help = "Examples:\n  blixard member ls")]
     Ls {
         /// The same as --cluster
         folder: Option<PathBuf>,
+        /// Succeeds even if the list may be outdated, or lacks the file of roles of a node
+        #[arg(long)]
+        allow_partial: bool,
     },
     /// Adds a running node; nodes that have joined with a token add themselves
     #[command(after_help = "Examples:\n  blixard member add 2")]
@@ -133,7 +144,7 @@ enum Action {
     Rm {
         #[command(flatten)]
         peer: Operand<String>,
-        /// Also removes a node with machines, which keep running there, or with the only copy of an image
+        /// Also removes a node that does not answer, or that has machines or the only copy of an image; they stay there
         #[arg(long)]
         force: bool,
     },
@@ -148,7 +159,13 @@ enum Action {
     ///
     /// Switch the host off first. If it is only cut off, its machines run until it reaches the cluster again.
     #[command(after_help = "Examples:\n  blixard member lost 3")]
-    Lost(Operand<u64>),
+    Lost {
+        #[command(flatten)]
+        node: Operand<u64>,
+        /// Gives up the machines and images of the node without asking
+        #[arg(long)]
+        yes: bool,
+    },
     /// Changes the address of a node that already listens there
     #[command(after_help = "Examples:\n  blixard member address 3 --host 192.0.2.7")]
     Address {
@@ -166,7 +183,13 @@ enum Action {
     },
     /// Replaces a node that has lost its data
     #[command(after_help = "Examples:\n  blixard member replace 2")]
-    Replace(Operand<u64>),
+    Replace {
+        #[command(flatten)]
+        node: Operand<u64>,
+        /// Gives up what the node has lost without asking
+        #[arg(long)]
+        yes: bool,
+    },
     /// Transfers the leadership to a node
     #[command(after_help = "Examples:\n  blixard member lead 2")]
     Lead(Operand<u64>),

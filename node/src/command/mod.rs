@@ -1,9 +1,7 @@
-//! The commands that the programs `node` and `blixard` share.
+//! The subcommands of `blixard` that this crate implements.
 
 mod member;
 mod node;
 
 pub use member::MemberCommand;
 pub use node::{Backup, ClusterFolder, NodeCommand, Token};
-
-pub use crate::admin::default_folder;

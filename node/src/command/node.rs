@@ -1,4 +1,4 @@
-//! [`NodeCommand`]: the commands that the programs `node` and `blixard node` share.
+//! [`NodeCommand`]: the subcommands of `blixard node` that create, run and restore nodes.
 
 use std::{
     collections::BTreeSet,
@@ -11,14 +11,15 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::{
     Failure,
-    admin::{check, default_folder, init, install, join, member, recover, repair::Repair, status},
+    admin::{
+        check, default_folder, guests, init, install, join, member, recover, repair::Repair, status,
+    },
     backup::{self, Nodes, restore},
     node,
 };
 
 /// Commands that create, run and restore nodes.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum NodeCommand {
     /// Creates the keys and configuration files of a cluster, on this machine or for other hosts
     #[command(after_help = "Examples:\n  blixard node init demo")]
@@ -44,14 +45,8 @@ pub enum NodeCommand {
     },
     /// Forms the cluster from its nodes; needed once
     #[command(after_help = "Examples:\n  blixard node begin demo")]
-    #[command(name = "begin")]
-    BeginIn(ClusterFolder),
-    /// The same as `BeginIn`, for programs that build the command
-    #[command(skip)]
-    Begin {
-        /// Folder that `init` has created
-        folder: PathBuf,
-    },
+    Begin(ClusterFolder),
+
     /// Creates a token with which one node or client can join the cluster; lists or revokes tokens
     #[command(
         after_help = "Examples:\n  blixard node token demo --role operator\n  blixard node token demo --list\n  blixard node token demo --revoke ID"
@@ -76,25 +71,16 @@ pub enum NodeCommand {
     },
     /// Creates a backup of a running cluster
     #[command(after_help = "Examples:\n  blixard node backup demo backup.tar")]
-    #[command(name = "backup")]
-    BackupIn(Backup),
-    /// The same as `BackupIn`, for programs that build the command
-    #[command(skip)]
-    Backup {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-        /// New file for the backup, or - for standard output
-        archive: PathBuf,
-        /// Nodes whose machines the backup contains: `all`, `none`, or ids such as `1,3`
-        nodes: Nodes,
-        /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
-        max_rate: std::num::NonZeroU32,
-    },
-    /// Checks that a backup is undamaged, and names the files and machines that it lacks
+    Backup(Backup),
+
+    /// Checks that a backup is undamaged and complete
     #[command(after_help = "Examples:\n  blixard node verify backup.tar")]
     Verify {
         /// File with the backup
         archive: PathBuf,
+        /// Succeeds even if the backup lacks files or machines
+        #[arg(long)]
+        allow_partial: bool,
     },
     /// Creates the data folder of a node from a backup
     ///
@@ -105,9 +91,18 @@ pub enum NodeCommand {
         archive: PathBuf,
         /// Configuration file of the node
         file: PathBuf,
-        /// Restores only the machines of the node, which then joins a running cluster
-        #[arg(long)]
-        machines_only: bool,
+        /// Options of the restore
+        #[command(flatten)]
+        options: restore::Options,
+    },
+    /// Shuts down the guests of a stopped node, before its host powers off; they start again after the reboot
+    #[command(after_help = "Examples:\n  blixard node stop-guests demo/node-1.toml")]
+    StopGuests {
+        /// Configuration file of the node
+        file: PathBuf,
+        /// Time that the guests have to power themselves off
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = member::duration)]
+        grace: Duration,
     },
     /// Continues with a single node after a majority of the nodes was lost for ever
     ///
@@ -125,14 +120,8 @@ pub enum NodeCommand {
     ///
     /// Folders of other clients get new certificates with their next command. Programs that use copies of these files need new copies.
     #[command(after_help = "Examples:\n  blixard node replace-authority demo")]
-    #[command(name = "replace-authority")]
-    ReplaceAuthorityIn(ClusterFolder),
-    /// The same as `ReplaceAuthorityIn`, for programs that build the command
-    #[command(skip)]
-    ReplaceAuthority {
-        /// Folder that `init` or `join` has created
-        folder: PathBuf,
-    },
+    ReplaceAuthority(ClusterFolder),
+
     /// Changes addresses or creates an administrator in the files of this host, without a leader
     #[command(
         subcommand,
@@ -155,7 +144,7 @@ impl NodeCommand {
     #[must_use]
     pub fn owns_output(&self) -> bool {
         self.served_file().is_some()
-            || matches!(self, Self::BackupIn(it) if it.paths().is_ok_and(|it| it.1 == Path::new("-")))
+            || matches!(self, Self::Backup(it) if it.paths().is_ok_and(|it| it.1 == Path::new("-")))
     }
 
     /// Runs the command, and returns its result as JSON.
@@ -178,15 +167,15 @@ impl NodeCommand {
             Self::Install(options) => install::run(&options).await,
             Self::Run { file } => node::run(&file).await,
             Self::Check { file } => check::run(&file),
-            Self::BeginIn(cluster) => status::begin(&cluster.path()).await,
-            Self::ReplaceAuthorityIn(cluster) => {
+            Self::Begin(cluster) => status::begin(&cluster.path()).await,
+            Self::ReplaceAuthority(cluster) => {
                 crate::admin::authority::replace(&cluster.path()).await
             }
-            Self::BackupIn(it) => {
+            Self::Backup(it) => {
                 let (folder, archive) = it.paths()?;
-                backup::create(&folder, archive, &it.nodes, it.max_rate).await
+                backup::create(&folder, archive, &it.nodes, it.max_rate, it.allow_partial).await
             }
-            Self::Begin { folder } => status::begin(&folder).await,
+
             Self::Token(token) => match (token.role, &token.revoke) {
                 (Some(role), _) => {
                     member::token(&token.cluster.path(), new_token(&token, role)).await
@@ -200,19 +189,18 @@ impl NodeCommand {
                 listen,
                 port,
             } => join::join(&token, &folder, listen.as_deref(), port).await,
-            Self::Backup {
-                folder,
+
+            Self::Verify {
                 archive,
-                nodes,
-                max_rate,
-            } => backup::create(&folder, &archive, &nodes, max_rate).await,
-            Self::Verify { archive } => backup::verify(&archive),
+                allow_partial,
+            } => backup::verify(&archive, allow_partial),
             Self::Restore {
                 archive,
                 file,
-                machines_only,
-            } => restore::run(&archive, &file, machines_only).await,
-            Self::ReplaceAuthority { folder } => crate::admin::authority::replace(&folder).await,
+                options,
+            } => restore::run(&archive, &file, options).await,
+            Self::StopGuests { file, grace } => guests::stop(&file, grace).await,
+
             Self::Repair(repair) => repair.run(),
             Self::Recover { file, force } => recover::run(&file, force).await,
         }
@@ -260,6 +248,9 @@ pub struct Backup {
     /// Maximum speed in MiB per second; a slower backup delays the clients of the cluster less
     #[arg(long, value_name = "MIB", default_value_t = backup::DEFAULT_RATE)]
     max_rate: std::num::NonZeroU32,
+    /// Writes the archive even if it lacks a node that does not answer, a missing file, or the snapshots of a running machine
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     cluster: ClusterOption,
 }

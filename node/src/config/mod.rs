@@ -1,12 +1,13 @@
 //! The configuration file of a node. Start with [`NodeConfig`].
 
-pub mod external;
 mod file;
 pub mod log;
+mod provider;
 mod rebinding;
 mod settings;
 
 pub(crate) use file::ConfigFile;
+pub use provider::ProviderSettings;
 pub(crate) use rebinding::PageSettings;
 pub(crate) use settings::over_both;
 pub use settings::{

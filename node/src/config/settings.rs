@@ -1,27 +1,26 @@
-//! [`NodeConfig`]: the configuration file of a node. [`RunnerConfig`] describes the settings of the transports.
+//! [`NodeConfig`]: the configuration file of a node. [`ServerConfig`] describes the settings of the transports.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
+    num::NonZeroU16,
     path::{Path, PathBuf},
 };
 
 use blixard_raft_transport::{Member, openraft::MemberInfo};
 use blixard_rpc::{
     Result,
-    runner::{self, MigrationStrategy, Mode, RunnerConfig, ServerConfig, Transport},
+    internal::small_file,
+    runner::{self, MigrationStrategy, Mode, ServerConfig, Transport},
     transport::{
         grpc::GrpcPeer,
-        iroh::{EndpointAddr, EndpointId, IrohPeer},
+        iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey},
     },
 };
-use blixard_services::image::Provider;
+use blixard_services::{image::Provider, trash::KEPT_FOR};
 use serde::{Deserialize, de::IgnoredAny};
 
 use super::{
-    external::{ExternalHosts, ProviderSettings},
-    file::ConfigFile,
-    log::LogSettings,
-    rebinding::PageSettings,
+    file::ConfigFile, log::LogSettings, provider::ProviderSettings, rebinding::PageSettings,
 };
 use crate::Failure;
 
@@ -29,7 +28,7 @@ use crate::Failure;
 #[derive(Debug)]
 pub struct NodeConfig {
     /// Settings of the transports, and which transport carries which service.
-    pub runner: RunnerConfig,
+    pub server: ServerConfig,
     /// Settings of the node itself.
     pub node: NodeSettings,
     /// Members of the cluster, including this node.
@@ -57,6 +56,9 @@ pub struct NodeSettings {
     /// Minimum free disk space in bytes. With less free space, the node is degraded. The default is 1 GiB.
     #[serde(default = "low_disk_bytes")]
     pub low_disk_bytes: u64,
+    /// Number of days for which the trash keeps an item. The default is 7.
+    #[serde(default = "trash_days")]
+    pub trash_days: NonZeroU16,
 }
 
 /// Member of the cluster.
@@ -121,6 +123,15 @@ pub struct VmSettings {
     /// Maximum total memory of running machines. By default, the node keeps one eighth of its memory free for the system, but at most
     /// 1 GiB.
     pub memory_bytes: Option<u64>,
+    /// Addresses that the health checks of all machines may reach, in addition to the forwarded ports of their machine.
+    #[serde(default)]
+    pub health_check_addresses: Vec<SocketAddr>,
+    /// Bridges that machines may join.
+    #[serde(default)]
+    pub bridges: Vec<String>,
+    /// Addresses on which forwarded ports may listen, in addition to `127.0.0.1`.
+    #[serde(default)]
+    pub port_addresses: Vec<Ipv4Addr>,
 }
 
 /// Settings of the image service.
@@ -132,9 +143,15 @@ pub struct ImageSettings {
     /// Maximum disk space for fetched images, in bytes. The default is 64 GiB.
     #[serde(default = "max_cached_bytes")]
     pub max_cached_bytes: u64,
+    /// Nodes from which images may be fetched, in addition to the members.
+    #[serde(default)]
+    pub providers: Vec<ProviderSettings>,
+    /// URLs of relays that callers may name for every provider, in addition to those of this node.
+    #[serde(default)]
+    pub relays: Vec<String>,
 }
 
-/// The file in the form that serde reads. The settings of the transports are ignored here, because `RunnerConfig`
+/// The file in the form that serde reads. The settings of the transports are ignored here, because `ServerConfig`
 /// reads them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -143,8 +160,8 @@ struct File {
     #[serde(default)]
     members: Vec<MemberSettings>,
     raft: RaftSettings,
-    vm: Option<VmSection>,
-    images: Option<ImageSection>,
+    vm: Option<VmSettings>,
+    images: Option<ImageSettings>,
     #[serde(rename = "log")]
     _log: Option<LogSettings>,
     #[serde(rename = "page")]
@@ -153,6 +170,9 @@ struct File {
     _mode: IgnoredAny,
     #[serde(rename = "reflection")]
     _reflection: Option<IgnoredAny>,
+    /// Has no effect, because the roles of a node are a rule.
+    #[serde(rename = "allow_everyone")]
+    _allow_everyone: Option<IgnoredAny>,
     #[serde(rename = "shutdown_grace")]
     _shutdown_grace: Option<IgnoredAny>,
     #[serde(rename = "iroh")]
@@ -182,35 +202,6 @@ impl ConfigFile {
     }
 }
 
-/// The section `vm`: [`VmSettings`], and a part of [`ExternalHosts`].
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct VmSection {
-    #[serde(default = "binary")]
-    binary: PathBuf,
-    images: PathBuf,
-    memory_bytes: Option<u64>,
-    #[serde(default)]
-    health_check_addresses: Vec<SocketAddr>,
-    #[serde(default)]
-    bridges: Vec<String>,
-    #[serde(default)]
-    port_addresses: Vec<Ipv4Addr>,
-}
-
-/// The section `images`: [`ImageSettings`], and a part of [`ExternalHosts`].
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ImageSection {
-    shared: PathBuf,
-    #[serde(default = "max_cached_bytes")]
-    max_cached_bytes: u64,
-    #[serde(default)]
-    providers: Vec<ProviderSettings>,
-    #[serde(default)]
-    relays: Vec<String>,
-}
-
 impl NodeConfig {
     /// Loads a configuration file. Environment variables such as `BLIXARD_NODE_GRPC__LISTEN` override the settings of
     /// the transports.
@@ -219,60 +210,23 @@ impl NodeConfig {
     ///
     /// Returns the mistakes in the file, with their positions.
     pub fn load(file: &Path) -> Result<Self, Failure> {
-        Self::load_with_hosts(file).map(|(config, _)| config)
-    }
-
-    /// Loads a configuration file, like [`load`](Self::load), and also returns the external hosts that it permits.
-    ///
-    /// # Errors
-    ///
-    /// Returns the mistakes in the file, with their positions.
-    pub fn load_with_hosts(file: &Path) -> Result<(Self, ExternalHosts), Failure> {
-        Self::load_all(file).map(|(config, hosts, _)| (config, hosts))
-    }
-
-    /// Loads a configuration file, and also returns the settings of relays and links.
-    pub(crate) fn load_all(file: &Path) -> Result<(Self, ExternalHosts, ServerConfig), Failure> {
         let own: File = ConfigFile::read(file)?.parse()?;
-        let server = ServerConfig::load(Some(file), "BLIXARD_NODE", &OWN)?;
-        let mut runner = server.runner.clone();
-        runner.migration = over_both(runner.migration, CLUSTER);
+        let mut server = ServerConfig::load(Some(file), "BLIXARD_NODE", &OWN)?;
+        server.migration = over_both(server.migration, CLUSTER);
         let name = file.display();
         if own.images.is_some() {
-            runner.migration = over_both(runner.migration, IMAGES);
+            server.migration = over_both(server.migration, IMAGES);
         }
-        let mut hosts = ExternalHosts::default();
-        let vm = own.vm.map(|vm| {
-            hosts.health_check_addresses = vm.health_check_addresses;
-            (hosts.bridges, hosts.port_addresses) = (vm.bridges, vm.port_addresses);
-            VmSettings {
-                binary: vm.binary,
-                images: vm.images,
-                memory_bytes: vm.memory_bytes,
-            }
-        });
-        let images = own.images.map(|images| {
-            hosts.providers = images.providers;
-            hosts.relays = images.relays;
-            ImageSettings {
-                shared: images.shared,
-                max_cached_bytes: images.max_cached_bytes,
-            }
-        });
         let config = Self {
-            runner,
+            server,
             node: own.node,
             members: own.members,
             raft: own.raft,
-            vm,
-            images,
+            vm: own.vm,
+            images: own.images,
         };
         config.check().map_err(|why| format!("{name}: {why}"))?;
-        // Other members report these relays as a part of their addresses.
-        hosts
-            .relays
-            .extend(server.network.relays().iter().map(ToString::to_string));
-        Ok((config, hosts, server))
+        Ok(config)
     }
 
     fn check(&self) -> Result<(), String> {
@@ -292,23 +246,23 @@ impl NodeConfig {
                 self.node.id
             ));
         }
-        if self.images.is_some() && !self.runner.mode.serves(Transport::Iroh) {
+        if self.images.is_some() && !self.server.mode.serves(Transport::Iroh) {
             return Err(format!(
                 "images: they are transferred over iroh, which mode = {:?} does not serve; remove the section, or set the mode to \"dual\" or \"iroh\"",
-                self.runner.mode.name()
+                self.server.mode.name()
             ));
         }
-        let images = self.runner.migration.of(IMAGES);
+        let images = self.server.migration.of(IMAGES);
         if self.images.is_some() && !images.on(Transport::Iroh) {
             return Err(format!(
                 "migration.services.{IMAGES:?}.carry = {:?}: nodes ask each other for images over iroh; remove the setting, or set it to \"both\" or \"iroh\"",
                 images.name()
             ));
         }
-        let has_tls = self.runner.grpc.as_ref().is_some_and(|grpc| {
-            let tls = grpc.tls.as_ref();
-            tls.is_some_and(|tls| tls.client_authorities_file.is_some())
-        });
+        let has_tls = self
+            .server
+            .tls()
+            .is_some_and(|tls| tls.client_authorities_file.is_some());
         if carry.serves(Transport::Grpc) && !has_tls {
             return Err(format!(
                 "grpc.tls.client_authorities_file: it is needed and not there; with raft.carry = {:?} members prove their identity by certificates",
@@ -318,10 +272,35 @@ impl NodeConfig {
         Ok(())
     }
 
+    /// Checks that the node has the stored key by which the other members know it.
+    pub(crate) fn check_key(&self) -> Result<(), String> {
+        if !self.needs_iroh() {
+            return Ok(());
+        }
+        let path = self.server.secret_key_file().ok_or(
+        "iroh.secret_key_file is missing: the node would get a new key at each start, which the other members refuse",
+    )?;
+        let secret = small_file::read(path).map_err(|error| {
+            format!(
+                "iroh.secret_key_file: {} cannot be read: {error}",
+                path.display()
+            )
+        })?;
+        let key = String::from_utf8_lossy(&secret).trim().parse::<SecretKey>();
+        if key.is_ok_and(|key| self.own_member().is_some_and(|me| me.key != key.public())) {
+            return Err(format!(
+                "node.id = {}: this member has another key than {}; correct the id or the path",
+                self.node.id,
+                path.display()
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the folder with the key of the cluster's authority, which is beside its certificate.
     #[must_use]
     pub fn authority_folder(&self) -> PathBuf {
-        let tls = self.runner.grpc.as_ref().and_then(|it| it.tls.as_ref());
+        let tls = self.server.tls();
         let certificate = tls.and_then(|it| it.client_authorities_file.as_ref());
         let folder = certificate.and_then(|it| it.parent());
         folder.unwrap_or(&self.node.data).to_owned()
@@ -334,13 +313,11 @@ impl NodeConfig {
 
     /// Returns the file with the secret key of the node.
     pub(crate) fn key_file(&self) -> Option<&Path> {
-        let tls = self
-            .runner
-            .grpc
-            .as_ref()
-            .and_then(|it| Some(&it.tls.as_ref()?.key_file));
-        let key = self.runner.iroh.secret_key_file.as_ref().or(tls);
-        key.map(PathBuf::as_path).filter(|it| it.exists())
+        let tls = self.server.tls().map(|tls| tls.key_file.as_path());
+        self.server
+            .secret_key_file()
+            .or(tls)
+            .filter(|key| key.exists())
     }
 
     /// After a command of root, gives the data folder to the user who can read the key of the node.
@@ -359,7 +336,7 @@ impl NodeConfig {
     /// Returns whether the node needs an iroh endpoint, for serving or for calling.
     #[must_use]
     pub fn needs_iroh(&self) -> bool {
-        self.runner.mode.serves(Transport::Iroh) || self.carry().serves(Transport::Iroh)
+        self.server.mode.serves(Transport::Iroh) || self.carry().serves(Transport::Iroh)
     }
 }
 
@@ -458,7 +435,7 @@ pub(crate) fn over_both(migration: MigrationStrategy, service: &str) -> Migratio
 const CLUSTER: &str = "blixard.cluster.v1.ClusterService";
 const IMAGES: &str = "blixard.image.v1.ImageService";
 
-/// Sections of the file that `RunnerConfig` does not read.
+/// Sections of the file that `ServerConfig` does not read.
 const OWN: [&str; 8] = [
     "transport",
     "log",
@@ -476,6 +453,11 @@ fn binary() -> PathBuf {
 
 const fn max_cached_bytes() -> u64 {
     64 << 30
+}
+
+const fn trash_days() -> NonZeroU16 {
+    const DAYS: NonZeroU16 = NonZeroU16::new((KEPT_FOR.as_secs() / 86_400) as u16).unwrap();
+    DAYS
 }
 
 const fn low_disk_bytes() -> u64 {

@@ -5,9 +5,13 @@ use std::{collections::BTreeMap, time::Duration};
 use blixard_rpc::{Code, Context, Result, Status, Streaming, iroh_service, message};
 use blixard_services::{
     auth::{Policy, Role},
+    loss::{Action, losses},
+    trash::TrashItem,
     vm::{Hardware, Vm},
 };
 use bytes::Bytes;
+
+pub use crate::cluster::gate::Listed;
 
 /// Moves a cluster between transports, and keeps track of its machines and certificates.
 ///
@@ -101,62 +105,88 @@ pub trait Control {
 
     /// Returns the nodes that are in maintenance, from the copy of this member.
     #[rpc(idempotent, deadline = "5s")]
-    async fn drained(&self) -> Result<Vec<u64>> {
-        Err(not_implemented())
-    }
+    async fn drained(&self) -> Result<Vec<u64>>;
 
     /// For the leader: keeps machines away from a node, or returns the node to service.
     #[rpc(idempotent, deadline = "30s")]
-    async fn set_drained(&self, cx: &Context, node: u64, is_drained: bool) -> Result<()> {
-        let _ = (cx, node, is_drained);
-        Err(not_implemented())
-    }
+    async fn set_drained(&self, cx: &Context, node: u64, is_drained: bool) -> Result<()>;
 
-    /// Creates a stopped machine with the overlays of a backup on this member. Fails with
+    /// Creates a stopped machine with the disks of a backup on this member. Fails with
     /// `ALREADY_EXISTS` if a machine of the cluster has the name.
-    async fn restore_machine(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<Placed> {
-        let _ = (cx, parts);
-        Err(not_implemented())
-    }
+    async fn restore_machine(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<Placed>;
 
     /// For nodes and the leader: admits an administrator that was created on the caller's host.
     #[rpc(idempotent, deadline = "10s")]
-    async fn admit_admin(&self, cx: &Context, #[tag(1)] key: String) -> Result<()> {
-        let _ = (cx, key);
-        Err(not_implemented())
-    }
+    async fn admit_admin(&self, cx: &Context, #[tag(1)] key: String) -> Result<()>;
 
     /// Returns the machines that have files or a process on this member, but no record.
     #[rpc(idempotent, deadline = "10s")]
-    async fn unrecorded(&self) -> Result<Streaming<Vm>> {
-        Err(not_implemented())
-    }
+    async fn unrecorded(&self) -> Result<Streaming<Vm>>;
 
     /// Records such a machine under this name. A machine with a record gets the files that are now at
     /// the paths of its disks.
     #[rpc(idempotent, deadline = "60s")]
-    async fn adopt(&self, cx: &Context, uuid: String, name: String) -> Result<()> {
-        let _ = (cx, uuid, name);
-        Err(not_implemented())
-    }
+    async fn adopt(&self, cx: &Context, uuid: String, name: String) -> Result<()>;
+
+    /// Describes everything that an action on this member would lose. Other members verify their copies of images for that.
+    #[rpc(idempotent, deadline = "10m")]
+    async fn losses(&self, #[tag(1)] action: Action) -> Result<Vec<String>>;
+
+    /// Returns the items in the trash of this member.
+    #[rpc(idempotent, deadline = "30s")]
+    async fn trash(&self) -> Result<Streaming<TrashItem>>;
+
+    /// Returns an item from the trash of this member, a machine or an image under `name` if that is set. Returns its name.
+    async fn bring_back(&self, cx: &Context, id: String, name: Option<String>) -> Result<String>;
+
+    /// Deletes an item in the trash of this member for ever.
+    async fn purge(&self, cx: &Context, #[tag(1)] id: String) -> Result<()>;
+
+    /// Returns the keys that have a role by the file of roles of this member.
+    #[rpc(idempotent, deadline = "5s")]
+    async fn roles(&self) -> Result<Vec<Listed>>;
+
+    /// Returns the address of this member's status page, with a secret that is valid while the caller has a role.
+    #[rpc(idempotent, deadline = "5s")]
+    async fn page(&self, cx: &Context) -> Result<String>;
 }
 
 impl ControlClient {
-    /// Returns the result of `Unrecorded`. Nodes up to 0.1.1 know no such machines.
+    /// Returns the result of `Losses`. A member that does not answer within `patience` that it runs
+    /// has unknown data, which counts as a loss.
+    pub async fn all_losses(&self, action: Action, patience: Duration) -> Vec<String> {
+        let asked = async {
+            self.with(patience)
+                .leader()
+                .await
+                .map_err(|status| match status.code() {
+                    Code::Unavailable | Code::DeadlineExceeded => {
+                        Status::unavailable("the node does not answer")
+                    }
+                    _ => status,
+                })?;
+            self.losses(action.clone()).await
+        };
+        asked.await.unwrap_or_else(|status| {
+            losses(
+                &action,
+                Err(if needs_upgrade(&status) {
+                    Status::unimplemented("the node needs an upgrade")
+                } else {
+                    status
+                }),
+            )
+        })
+    }
+
+    /// Returns the result of `Unrecorded`.
     ///
     /// # Errors
     ///
     /// Fails if the node does not answer for its machines.
     pub async fn all_unrecorded(&self) -> Result<Vec<Vm>> {
-        match async { self.unrecorded().await?.collect().await }.await {
-            Err(status) if needs_upgrade(&status) => Ok(Vec::new()),
-            all => all,
-        }
+        self.unrecorded().await?.collect().await
     }
-}
-
-fn not_implemented() -> Status {
-    Status::unimplemented("the node needs an upgrade")
 }
 
 /// Transports that the cluster has chosen.
@@ -212,7 +242,7 @@ pub struct Report {
     pub iroh_callers: Vec<String>,
     /// Services that were moved to a transport which the configuration file closes.
     pub overridden: Vec<String>,
-    /// Time since the start of the member. Nodes up to 0.1.1 do not report it.
+    /// Time since the start of the member.
     pub uptime: Option<Duration>,
 }
 
@@ -331,13 +361,13 @@ pub struct Removal {
     pub is_lost: bool,
     /// Whether the node and the folder that it has named still belong to the cluster.
     pub is_member: bool,
-    /// Term of the last entry that the answering member has applied. Earlier releases send 0.
+    /// Term of the last entry that the answering member has applied.
     pub term: u64,
     /// Index of that entry.
     pub index: u64,
 }
 
-/// A part of an overlay.
+/// A part of a disk.
 #[message]
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
@@ -351,6 +381,9 @@ pub struct DiskPart {
     /// In the first part of `RestoreMachine`, which has no data: the machine in the backup, with its
     /// new name and files.
     pub saved: Option<Placed>,
+    /// In that part: the positions of the writable files that follow, beside the overlays.
+    #[empty_if_missing]
+    pub carried: Vec<u32>,
 }
 
 /// Certificates of a client, in PEM format.
@@ -373,6 +406,9 @@ pub(crate) fn policy(policy: Policy) -> Policy {
         "Credentials",
         "Drained",
         "Unrecorded",
+        "Losses",
+        "Trash",
+        "Page",
     ]
     .map(|it| (it, Role::Viewer));
     let nodes = [
@@ -387,14 +423,16 @@ pub(crate) fn policy(policy: Policy) -> Policy {
     viewers
         .into_iter()
         .chain(nodes)
+        .chain([("Roles", Role::Operator)])
         .fold(policy, |policy, (method, role)| {
             policy.needs(format!("/{NAME}/{method}"), role)
         })
 }
 
-/// Returns whether the answer to a method that needs no administrator comes from an earlier release.
+/// Returns whether the answer to a method that needs no administrator comes from a release that lacks the method.
 /// Such a node asks for that role before it looks up the method.
-pub(crate) fn needs_upgrade(status: &Status) -> bool {
+#[must_use]
+pub fn needs_upgrade(status: &Status) -> bool {
     status.code() == Code::Unimplemented
         || status.code() == Code::PermissionDenied && status.message().contains("role admin")
 }

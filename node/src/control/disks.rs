@@ -1,23 +1,28 @@
-//! Receives the overlays of a machine from a backup.
+//! Receives the disks of a machine from a backup.
 
 use std::{
     collections::BTreeSet,
+    io,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
 use blixard_rpc::{Result, Status, Streaming};
 use blixard_services::{
-    data_folder::has_overlays,
+    data_folder::overlays_in,
     vm::{VmHost, VmState, Vms as _, qemu::Qemu},
 };
-use tokio::{fs, io::AsyncWriteExt as _};
+use tokio::fs;
 
 use super::{
     api::{DiskPart, Fate, Placed},
     registry, rules,
     shared::Shared,
 };
-use crate::durable::{self, Draft};
+use crate::{
+    durable::{self, Draft},
+    failure::reported,
+};
 
 /// Creates the machine that the first part describes.
 pub(super) async fn restore_machine(
@@ -26,8 +31,9 @@ pub(super) async fn restore_machine(
     data: &Path,
     mut parts: Streaming<DiskPart>,
 ) -> Result<Placed> {
-    let first = parts.next().await.transpose()?.and_then(|it| it.saved);
+    let first = parts.next().await.transpose()?.unwrap_or_default();
     let saved = first
+        .saved
         .ok_or_else(|| Status::invalid_argument("the first part must describe the machine"))?;
     let known = registry::shown(shared, None).await?;
     rules::check_restore(&saved, &known)?;
@@ -42,13 +48,15 @@ pub(super) async fn restore_machine(
         };
         rules::check_gone(lost, unrecorded)?;
     }
-    let drafts = Draft::create(data.join(DRAFTS))?;
+    let drafts = Draft::create(data.join(DRAFTS)).map_err(not_stored)?;
     let overlays = async {
         receive(&drafts.0, None, parts)
             .await
             .map(|_| drafts.0.clone())
     };
-    let vm = host.restore(saved.vm, &saved.hardware, overlays).await?;
+    let vm = host
+        .restore(saved.vm, &saved.hardware, &first.carried, overlays)
+        .await?;
     Ok(Placed {
         hardware: host.get_hardware(vm.name.clone()).await?.hardware,
         node: shared.id,
@@ -84,7 +92,10 @@ pub(super) async fn restore_disks(
     let Some(first) = parts.next().await.transpose()? else {
         return Ok(String::new());
     };
-    let (name, drafts) = (first.machine.clone(), Draft::create(data.join(DRAFTS))?);
+    let (name, drafts) = (
+        first.machine.clone(),
+        Draft::create(data.join(DRAFTS)).map_err(not_stored)?,
+    );
     let folder = unused(host, data, &name).await?;
     receive(&drafts.0, Some(first), parts).await?;
     if unused(host, data, &name).await? != folder {
@@ -92,14 +103,14 @@ pub(super) async fn restore_disks(
             "{name} was deleted during its restore"
         )));
     }
-    if has_overlays(&folder)? {
+    if !overlays_in(&folder).map_err(not_stored)?.is_empty() {
         return Err(Status::failed_precondition(format!(
             "{name} has disks of its own: delete it first"
         )));
     }
     // The machine gets all overlays or none.
     drop(Draft(folder.clone()));
-    durable::rename(&drafts.0, &folder)?;
+    durable::rename(&drafts.0, &folder).map_err(not_stored)?;
     host.mark_restored(&name).await?;
     Ok(name)
 }
@@ -131,27 +142,54 @@ async fn receive(
                 "all parts must belong to one machine",
             ));
         }
-        let stem = part.file.strip_suffix(".qcow2");
-        if !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')) {
+        let stem = part
+            .file
+            .strip_suffix(".qcow2")
+            .or_else(|| part.file.strip_prefix("file"));
+        if part.file != INTERRUPTED
+            && !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-'))
+        {
             return Err(Status::invalid_argument(format!(
-                "{:?} is no overlay",
+                "{:?} is no disk",
                 part.file
             )));
         }
-        let mut file = fs::File::options()
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .open(folder.join(&part.file))
-            .await?;
-        file.write_all(&part.data).await?;
-        file.flush().await?;
+        let path = folder.join(&part.file);
+        let appended = tokio::task::spawn_blocking(move || {
+            let file = std::fs::File::options()
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .mode(0o600)
+                .open(path)?;
+            durable::append_sparse(&file, &part.data)
+        });
+        appended
+            .await
+            .map_err(io::Error::other)
+            .flatten()
+            .map_err(not_stored)?;
         files.insert(part.file);
     }
     for file in &files {
-        fs::File::open(folder.join(file)).await?.sync_all().await?;
+        let file = fs::File::open(folder.join(file))
+            .await
+            .map_err(not_stored)?;
+        file.sync_all().await.map_err(not_stored)?;
     }
     Ok(files)
 }
+
+/// Deletes the partial disks of a restore that the end of the previous process has interrupted.
+pub(crate) fn remove_drafts(data: &Path) {
+    drop(Draft(data.join(DRAFTS)));
+}
+
+fn not_stored(error: io::Error) -> Status {
+    reported("the disks cannot be stored", error)
+}
+
+/// The note beside the disks of a machine that says that the restore of a snapshot has left them inconsistent.
+pub(crate) const INTERRUPTED: &str = "restoring";
 
 const DRAFTS: &str = "disks.new";

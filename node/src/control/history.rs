@@ -80,7 +80,7 @@ const MAX_FORMER: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
-    use blixard_rpc::{Message as _, call::Codec};
+    use blixard_rpc::{Message as _, codec::Codec};
 
     use super::*;
 

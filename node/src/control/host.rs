@@ -11,6 +11,8 @@ use blixard_raft_transport::{Transport as RaftTransport, openraft::MemberInfo};
 use blixard_rpc::{Context, Result, Status, Streaming, runner::Transport};
 use blixard_services::{
     auth::{Role, redacted},
+    loss::Action,
+    trash::TrashItem,
     vm::{Vm, VmHost, qemu::Qemu},
 };
 use openraft::BasicNode;
@@ -18,10 +20,12 @@ use tokio::sync::Mutex;
 
 use super::{
     api::{
-        Caller, Contact, Control, Credentials, DiskPart, Move, Placed, Plan, Removal, Report,
-        Traffic, Usage,
+        Caller, Contact, Control, Credentials, DiskPart, Listed, Move, Placed, Plan, Removal,
+        Report, Traffic, Usage,
     },
-    disks, hosts, membership, mover,
+    disks,
+    holdings::Holdings,
+    hosts, membership, mover,
     plan::{self, SERVICES, service_named},
     registry, repair,
     routing::Routing,
@@ -32,7 +36,7 @@ use crate::{
     certificates::Holder,
     cluster::{admission_store::AdmissionStore, gate::Gate},
     config::MemberSettings,
-    monitor::carried::Carried,
+    monitor::{PageKeys, carried::Carried},
 };
 
 /// The parts of a node that the service uses.
@@ -44,9 +48,8 @@ pub(crate) struct ControlHost {
     pub(crate) gate: Gate,
     pub(crate) admissions: AdmissionStore,
     pub(crate) raft: RaftTransport,
-    pub(crate) machines: Option<VmHost<Qemu>>,
-    /// Whether the node is configured to run machines. It lacks `machines` if their records are damaged.
-    pub(crate) runs_machines: bool,
+    pub(crate) holdings: Holdings,
+    pub(crate) page: Option<PageKeys>,
     pub(crate) certificates: Holder,
     /// The data folder. Restores of disks take turns, because they share a folder of drafts.
     pub(crate) data: Arc<Mutex<PathBuf>>,
@@ -136,7 +139,8 @@ impl ControlHost {
     }
 
     fn vm_host(&self) -> Result<&VmHost<Qemu>> {
-        self.machines
+        self.holdings
+            .machines
             .as_ref()
             .ok_or_else(|| Status::not_found("this node runs no machines"))
     }
@@ -296,9 +300,9 @@ impl Control for ControlHost {
     }
 
     async fn unrecorded(&self) -> Result<Streaming<Vm>> {
-        let all = match &self.machines {
+        let all = match &self.holdings.machines {
             Some(host) => host.unrecorded().await?,
-            None if self.runs_machines => {
+            None if self.holdings.lacks_machines => {
                 return Err(Status::data_loss(
                     "the records of its machines are damaged: see `blixard node status`",
                 ));
@@ -317,6 +321,56 @@ impl Control for ControlHost {
         disks::adopt(&self.shared, self.vm_host()?, &uuid, &name).await?;
         self.audit(cx, &format!("has adopted the machine {name}"));
         Ok(())
+    }
+
+    async fn losses(&self, action: Action) -> Result<Vec<String>> {
+        Ok(self.holdings.losses(&action).await)
+    }
+
+    async fn trash(&self) -> Result<Streaming<TrashItem>> {
+        Ok(Streaming::from_iter(self.holdings.list().await?))
+    }
+
+    async fn bring_back(&self, cx: &Context, id: String, name: Option<String>) -> Result<String> {
+        let (holdings, turn, item) = (
+            self.holdings.clone(),
+            Arc::clone(&self.data).lock_owned().await,
+            id.clone(),
+        );
+        // A cancelled call must not leave disks without a machine.
+        let done = tokio::spawn(async move {
+            let _turn = turn;
+            holdings.bring_back(item, name).await
+        });
+        let name = done
+            .await
+            .map_err(|error| Status::internal(error.to_string()))??;
+        self.audit(cx, &format!("has brought back the item {id} as {name}"));
+        Ok(name)
+    }
+
+    async fn purge(&self, cx: &Context, id: String) -> Result<()> {
+        let _turn = self.data.lock().await;
+        self.holdings.purge(id.clone()).await?;
+        self.audit(cx, &format!("has purged the item {id}"));
+        Ok(())
+    }
+
+    async fn roles(&self) -> Result<Vec<Listed>> {
+        Ok(self.gate.listed())
+    }
+
+    async fn page(&self, cx: &Context) -> Result<String> {
+        let page = self.page.as_ref().ok_or_else(|| {
+            Status::failed_precondition(
+                "this node serves no status page: set `node.metrics` in its file",
+            )
+        })?;
+        let key = self
+            .gate
+            .key_of(cx.peer())
+            .ok_or_else(|| Status::unauthenticated("the caller has no key"))?;
+        Ok(page.link(&key))
     }
 
     async fn restore_disks(&self, cx: &Context, parts: Streaming<DiskPart>) -> Result<()> {

@@ -1,12 +1,8 @@
 //! [`Host`]: the decisions of the operator about a node, under `host/ID` in the replicated map.
 
-use blixard_rpc::{Result, Status, message};
-use futures_util::future::join_all;
+use blixard_rpc::{Result, message};
 
-use super::{
-    api::{Control as _, needs_upgrade},
-    shared::{Shared, scan},
-};
+use super::shared::{Shared, scan};
 
 /// The tags are a stored format.
 #[message]
@@ -59,33 +55,10 @@ pub(super) async fn drained(shared: &Shared) -> Result<Vec<u64>> {
 pub(super) async fn set_drained(shared: &Shared, id: u64, is_drained: bool) -> Result<()> {
     shared.confirm().await?;
     let key = shared.directory.member(id)?.key.to_string();
-    // A node that was drained before a downgrade must be able to return.
-    if !Host::of(shared, id)?.is_drained(shared) {
-        check_upgraded(shared).await?;
-    }
     let edit = move |host: &mut Host| host.drained_key = is_drained.then_some(key);
     shared
         .change(|shared| async move { Host::edit(&shared, id, edit).await })
         .await
-}
-
-/// Refuses maintenance while a member runs that would ignore it as the leader or as a receiver.
-async fn check_upgraded(shared: &Shared) -> Result<()> {
-    let asked = shared.others().map(|it| async move {
-        let answer = shared
-            .client(it.id)
-            .ok()?
-            .with(shared.replica.patience())
-            .drained()
-            .await;
-        needs_upgrade(&answer.err()?).then_some(it.id)
-    });
-    match &Vec::from_iter(join_all(asked).await.into_iter().flatten())[..] {
-        [] => Ok(()),
-        old => Err(Status::unimplemented(format!(
-            "the nodes {old:?} need an upgrade for maintenance"
-        ))),
-    }
 }
 
 const PREFIX: &str = "host/";

@@ -3,7 +3,7 @@
 use blixard_rpc::{Channel, Result, Status, runner::Transport, transport::grpc::GrpcPeer};
 
 use super::{
-    api::{Control as _, ControlClient, needs_upgrade},
+    api::{Control as _, ControlClient},
     shared::Shared,
 };
 use crate::cluster::peers::check_addresses;
@@ -28,14 +28,10 @@ pub(super) async fn set_address(
         .filter(|it| !it.is_empty())
         .or(member.grpc);
     let refused = |status: Status| {
-        Status::failed_precondition(if needs_upgrade(&status) {
-            format!("node {node} needs an upgrade; nothing was changed")
-        } else {
-            format!(
-                "node {node} does not answer at the new address: start it there first, after `blixard node repair addresses` on its host; if only UDP is blocked, use --grpc alone; nothing was changed ({})",
-                status.message()
-            )
-        })
+        Status::failed_precondition(format!(
+            "node {node} does not answer at the new address: start it there first, after `blixard node repair addresses` on its host; if only UDP is blocked, use --grpc alone; nothing was changed ({})",
+            status.message()
+        ))
     };
     let dialler = shared.directory.dialler();
     let patience = 5 * shared.replica.patience();

@@ -4,6 +4,7 @@
 mod api;
 mod disks;
 mod history;
+mod holdings;
 mod host;
 mod hosts;
 mod membership;
@@ -17,11 +18,14 @@ mod rules;
 mod shared;
 mod verdict;
 
+pub use api::needs_upgrade;
 pub use api::{
-    Caller, Contact, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Move,
-    Placed, Plan, Removal, Report, Traffic, Usage,
+    Caller, Contact, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Listed,
+    Move, Placed, Plan, Removal, Report, Traffic, Usage,
 };
-pub(crate) use api::{ControlServer, NAME, needs_upgrade, policy};
+pub(crate) use api::{ControlServer, NAME, policy};
+pub(crate) use disks::{INTERRUPTED, remove_drafts};
+pub(crate) use holdings::Holdings;
 pub(crate) use host::ControlHost;
 pub(crate) use mover::drive;
 pub(crate) use plan::{SERVICES, service_named};

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    api::{Contact, Control as _, ControlClient, Move, Plan, Report, Traffic, needs_upgrade},
+    api::{Contact, Control as _, ControlClient, Move, Plan, Report, Traffic},
     plan::{self, SERVICES},
     shared::Shared,
     verdict::{self, ByMember},
@@ -73,7 +73,6 @@ pub(super) async fn begin(
             ),
             Ok(_) => return None,
             Err(_) if moving.services.is_empty() => return None,
-            Err(status) if needs_upgrade(status) => format!("node {id} needs an upgrade"),
             Err(status) => format!(
                 "node {id} does not answer: start or remove it ({})",
                 status.message()
@@ -123,7 +122,6 @@ pub(super) async fn check_files(shared: &Shared, own: OwnReport<'_>) -> Result<(
     for (id, report) in reports(shared, own).await {
         let why = match report {
             Ok(report) if report.is_pinned || report.overridden.is_empty() => continue,
-            Err(status) if needs_upgrade(&status) => continue,
             Ok(report) => format!(
                 "the file of node {id} names another transport for {}: change and reload it, or move back first",
                 report.overridden.join(", ")

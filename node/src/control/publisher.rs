@@ -11,7 +11,7 @@ use blixard_services::vm::{Change, Hardware, MigrationPhase, Vm, VmHost, Vms, qe
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    api::{Control as _, Fate, Placed, needs_upgrade},
+    api::{Control as _, Fate, Placed},
     history::{History, is_later},
     hosts::Host,
     registry::{self, should_run},
@@ -79,13 +79,10 @@ impl Publisher {
             reserve(4 * CLAIM_TIME);
             let attempted = attempt().await;
             reserve(CLAIM_TIME);
-            let status = match attempted {
-                Err(status) if !needs_upgrade(&status) => status,
-                _ => return Ok(()),
+            let Err(status) = attempted else {
+                return Ok(());
             };
             let patience = match status.code() {
-                // A leader of commit `c824683` takes a machine that moves for a new one.
-                Code::AlreadyExists if !machine.vm.uuid.is_empty() => return Ok(()),
                 // The holder may have deleted its machine a moment ago.
                 Code::AlreadyExists => RETRY,
                 Code::Unavailable | Code::DeadlineExceeded => 5 * self.shared.replica.patience(),
@@ -113,7 +110,6 @@ impl Publisher {
                 }
                 // A node with many machines spends at most half of its time here.
                 Ok(None) => began.elapsed().clamp(PAUSE, RETRY),
-                Err(status) if needs_upgrade(&status) => CLAIM_TIME,
                 Err(status) => {
                     tracing::debug!(%status, "the machines were not published");
                     RETRY
@@ -179,9 +175,11 @@ impl Publisher {
             history.trim(&own);
             return Ok(Some(version));
         }
-        // A leader up to 0.1.1 drops the bridge and the addresses, so sending them again at once would not help.
+        // A leader of 0.1.2 drops the slots, so sending them again at once would not help.
         let is_repeated = removed.is_empty()
-            && changed.iter().all(|it| it.hardware.needs_check())
+            && changed
+                .iter()
+                .all(|placed| !placed.hardware.slots.is_empty())
             && history.published.replace(version) == Some(version);
         while !changed.is_empty() || !removed.is_empty() {
             let (changed, removed) = (

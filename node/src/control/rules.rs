@@ -125,7 +125,7 @@ pub(super) fn check_adoption(node: u64, uuid: &str, known: &[Placed]) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use blixard_rpc::{Message as _, call::Codec};
+    use blixard_rpc::{Message as _, codec::Codec};
 
     use super::{Fate::*, *};
 

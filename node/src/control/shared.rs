@@ -4,7 +4,8 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
-use blixard_rpc::{Message, Result, Status, call::Codec};
+use blixard_rpc::{Message, Result, Status, codec::Codec};
+use blixard_services::loss::{Action, losses};
 use bytes::BytesMut;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
@@ -12,6 +13,7 @@ use super::api::ControlClient;
 use crate::{
     cluster::{admission_store::failed, directory::Directory},
     config::MemberSettings,
+    failure::unreadable_store,
     generation::Generation,
     replica::{RESERVED, Replica, api::Node as _},
 };
@@ -94,12 +96,21 @@ impl Shared {
         self.directory.channel(id).map(ControlClient::new)
     }
 
+    /// Describes everything that an action on another member would lose.
+    pub(super) async fn losses(&self, id: u64, action: Action) -> Vec<String> {
+        match self.client(id) {
+            Ok(member) => member.all_losses(action, 2 * self.replica.patience()).await,
+            Err(status) => losses(&action, Err(status)),
+        }
+    }
+
     /// Returns one value from the copy of this member.
     pub(super) fn get<T: Message>(&self, key: &str) -> Result<T> {
         let value = self
             .replica
-            .local_view()?
-            .get(format!("{RESERVED}{key}").as_bytes())?;
+            .local_view()
+            .and_then(|view| view.get(format!("{RESERVED}{key}").as_bytes()))
+            .map_err(unreadable_store)?;
         decode(&value.unwrap_or_default())
     }
 
@@ -147,13 +158,16 @@ impl Shared {
 /// Returns the values whose keys begin with `prefix`, from the copy of this member.
 pub(super) async fn scan<T: Message>(replica: &Replica, prefix: &str) -> Result<Vec<T>> {
     let (view, prefix) = (
-        replica.local_view()?,
+        replica.local_view().map_err(unreadable_store)?,
         format!("{RESERVED}{prefix}").into_bytes(),
     );
     let read = spawn_blocking(move || {
         let (mut from, mut values) = (Bound::Included(prefix.clone()), Vec::new());
         // One pair at a time, because the next value may be a large one of a client.
-        while let Some((key, value)) = view.scan(from.as_ref().map(Vec::as_slice), 1)?.pop()
+        while let Some((key, value)) = view
+            .scan(from.as_ref().map(Vec::as_slice), 1)
+            .map_err(unreadable_store)?
+            .pop()
             && key.starts_with(&prefix)
         {
             values.push(decode(&value)?);
@@ -167,5 +181,7 @@ pub(super) async fn scan<T: Message>(replica: &Replica, prefix: &str) -> Result<
 
 fn decode<T: Message>(value: &[u8]) -> Result<T> {
     let bytes = hex::decode(value).map_err(|error| Status::data_loss(error.to_string()))?;
-    T::decode(Codec::Protobuf, bytes.into())
+    // Earlier releases have stored records within this limit.
+    let limits = blixard_rpc::SizeLimits::new().max_decoded_bytes(384 << 20);
+    T::decode_within(Codec::Protobuf, bytes.into(), limits)
 }

@@ -10,14 +10,12 @@ use std::{
 use blixard_rpc::{
     Code, Dispatch, Layer, Peer, Result,
     call::{HttpCaller, KeyId, Request, Response},
-    codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
     observe::Family,
 };
 
 /// Number of calls by service and transport. Clones share the same counters.
 #[derive(Clone, Debug, Default)]
-pub struct Carried(Arc<Mutex<Counts>>);
+pub(crate) struct Carried(Arc<Mutex<Counts>>);
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -123,7 +121,7 @@ impl Carried {
     }
 
     /// Appends the counts in the Prometheus text format.
-    pub fn write(&self, out: &mut String) {
+    pub(crate) fn write(&self, out: &mut String) {
         let name = "blixard_node_calls_carried_total";
         let mut calls = Family::counter(out, name, "Number of calls, by service and transport.");
         for ((service, over), count) in &self.lock().calls {
@@ -145,7 +143,7 @@ impl Layer for Carried {
 
 /// Dispatch that counts its calls.
 #[derive(Clone, Debug)]
-pub struct Counting<D> {
+pub(crate) struct Counting<D> {
     inner: D,
     carried: Carried,
 }
@@ -174,12 +172,8 @@ impl<D: Dispatch> Dispatch for Counting<D> {
         result
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 

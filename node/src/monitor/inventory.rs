@@ -6,7 +6,7 @@ use blixard_services::{
     vm::{Cause, Vm, VmState, Vms},
 };
 
-/// Returns all machines as a viewer sees them, because metrics and the status page need no login.
+/// Returns all machines as a viewer sees them, for metrics and the status page.
 /// The list is incomplete if the node does not answer.
 pub(crate) async fn machines(host: &impl Vms) -> Vec<Vm> {
     let all = pages(|page| async { host.list(page).await.ok().map(|it| (it.vms, it.next_page)) });
@@ -86,15 +86,4 @@ pub(crate) async fn all_machines(host: &impl Vms) -> blixard_rpc::Result<(Vec<Vm
         list.next_page = next.next_page;
     }
     Ok((list.vms, list.version))
-}
-
-/// Returns all images of a node. Unlike [`images`], it fails instead of returning a part of them.
-pub(crate) async fn all_images(host: &impl Images) -> blixard_rpc::Result<Vec<Image>> {
-    let mut list = host.list(String::new()).await?;
-    while !list.next_page.is_empty() {
-        let next = host.list(list.next_page).await?;
-        list.images.extend(next.images);
-        list.next_page = next.next_page;
-    }
-    Ok(list.images)
 }

@@ -26,7 +26,7 @@ use super::{
 };
 
 /// Sources of the metrics.
-pub struct Sources {
+pub(crate) struct Sources {
     /// Reloads of the configuration file.
     pub reloads: Arc<Reloads>,
     /// Calls.
@@ -51,7 +51,7 @@ pub struct Sources {
 
 /// Number of reloads of the configuration file.
 #[derive(Debug, Default)]
-pub struct Reloads {
+pub(crate) struct Reloads {
     done: AtomicU64,
     refused: AtomicU64,
     last_was_refused: AtomicBool,
@@ -59,7 +59,7 @@ pub struct Reloads {
 
 impl Reloads {
     /// Records a reload and whether it was applied.
-    pub fn note(&self, done: bool) {
+    pub(crate) fn note(&self, done: bool) {
         let count = if done { &self.done } else { &self.refused };
         count.fetch_add(1, Relaxed);
         self.last_was_refused.store(!done, Relaxed);
@@ -92,7 +92,8 @@ impl fmt::Debug for Sources {
 impl Sources {
     /// Returns all metrics in the [Prometheus text
     /// format](https://prometheus.io/docs/instrumenting/exposition_formats/), version 0.0.4.
-    pub async fn render(&self) -> String {
+    /// Without `shows_names`, a machine appears under its UUID.
+    pub(crate) async fn render(&self, shows_names: bool) -> String {
         let mut out = self.calls.render();
         self.reloads.write(&mut out);
         self.carried.write(&mut out);
@@ -101,7 +102,7 @@ impl Sources {
         self.engine(&mut out);
         self.connections(&mut out);
         if let Some(machines) = &self.machines {
-            count_machines(machines, &mut out).await;
+            count_machines(machines, shows_names, &mut out).await;
         }
         if let Some(images) = &self.images {
             count_images(images, &mut out).await;
@@ -242,7 +243,7 @@ impl Sources {
     }
 }
 
-async fn count_machines(machines: &VmHost<Qemu>, out: &mut String) {
+async fn count_machines(machines: &VmHost<Qemu>, shows_names: bool, out: &mut String) {
     let mut states: BTreeMap<&str, u64> = STATES.iter().map(|(_, name)| (*name, 0)).collect();
     let machines = inventory::machines(machines).await;
     let recoveries: u64 = machines.iter().map(|vm| u64::from(vm.recoveries)).sum();
@@ -255,7 +256,13 @@ async fn count_machines(machines: &VmHost<Qemu>, out: &mut String) {
         let state = state_name(vm.state);
         *states.entry(state).or_default() += 1;
         if has_problem(vm) {
-            family.put(&[("machine", &vm.name), ("state", &state)], 1);
+            family.put(
+                &[
+                    ("machine", if shows_names { &vm.name } else { &vm.uuid }),
+                    ("state", &state),
+                ],
+                1,
+            );
         }
     }
     let mut family = Family::gauge(

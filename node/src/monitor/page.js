@@ -19,7 +19,14 @@ function fill(id, rows) {
 
 async function update() {
   try {
-    const response = await fetch("page.json", { signal: AbortSignal.timeout(PATIENCE_MS) });
+    const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
+    const response = await fetch("page.json", { headers, signal: AbortSignal.timeout(PATIENCE_MS) });
+    if (response.status === 403) {
+      for (const table of document.querySelectorAll("table")) fill(table.id, []);
+      contact.className = "problem";
+      contact.textContent = await response.text();
+      return setTimeout(update, INTERVAL_MS);
+    }
     const { title, version, tables, events } = await response.json();
     document.title = document.querySelector("h1").textContent = title;
     for (const [id, rows] of Object.entries(tables)) fill(id, rows);

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
-use blixard_rpc::{dispatch::BoxFuture, observe::Metrics, status::OneLine};
+use blixard_rpc::{BoxFuture, observe::Metrics, status::OneLine};
 use http_body_util::Full;
 use hyper::{
     Request, Response, StatusCode,
@@ -19,31 +19,16 @@ use super::{
     host::Host,
     metrics::Sources,
     overview::{ASSETS, Others, overview},
+    page_keys::PageKeys,
 };
 use crate::config::PageSettings;
-
-/// Serves the metrics until the process exits. Returns the bound address.
-///
-/// # Errors
-///
-/// Returns an error if the address cannot be bound.
-pub async fn serve(address: SocketAddr, sources: Arc<Sources>) -> std::io::Result<SocketAddr> {
-    Site {
-        sources,
-        events: Events::default(),
-        host: None,
-        others: Box::new(|| Box::pin(async { Others::default() })),
-        settings: PageSettings::default(),
-    }
-    .serve(address)
-    .await
-}
 
 /// Everything that the server shows.
 pub(crate) struct Site {
     pub(crate) sources: Arc<Sources>,
     pub(crate) events: Events,
-    pub(crate) host: Option<Host>,
+    pub(crate) host: Host,
+    pub(crate) keys: PageKeys,
     pub(crate) others: Box<dyn Fn() -> BoxFuture<'static, Others> + Send + Sync>,
     pub(crate) settings: PageSettings,
 }
@@ -57,13 +42,11 @@ impl Site {
     }
 
     /// Returns the content type and the content at a path.
-    async fn content(&self, path: &str) -> Option<(&'static str, String)> {
+    async fn content(&self, path: &str, has_role: bool) -> Option<(&'static str, String)> {
         match path {
             "/metrics" => {
-                let mut text = self.sources.render().await;
-                if let Some(host) = &self.host {
-                    host.write(&mut text).await;
-                }
+                let mut text = self.sources.render(has_role).await;
+                self.host.write(&mut text).await;
                 Some((Metrics::CONTENT_TYPE, text))
             }
             "/page.json" => Some((
@@ -115,9 +98,16 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
 async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     let plain = |text: &str| ("text/plain; charset=utf-8", format!("{text}\n"));
+    let secret = request
+        .headers()
+        .get(header::AUTHORIZATION)
+        .and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+    let has_role = secret.is_some_and(|it| site.keys.accepts(it));
     let (status, (kind, text)) = if !site.settings.permits(request) {
         (StatusCode::FORBIDDEN, plain(FOREIGN_HOST))
-    } else if let Some(content) = site.content(path).await {
+    } else if path == "/page.json" && !has_role {
+        (StatusCode::FORBIDDEN, plain(NO_ROLE))
+    } else if let Some(content) = site.content(path, has_role).await {
         (StatusCode::OK, content)
     } else {
         (
@@ -143,6 +133,7 @@ async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
     response
 }
 
+const NO_ROLE: &str = "This page needs a role. Open the address that `blixard node page` prints.";
 const FOREIGN_HOST: &str = "the node does not know this host name: use its IP address, or add the name to `hosts` in the section [page] of its configuration";
 const MAX_CONNECTIONS: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -8,6 +8,7 @@ use std::{
 use blixard_raft_transport::Transport;
 use blixard_rpc::transport::iroh::Endpoint;
 use blixard_services::{
+    image::ImageHost,
     node::{Components, Condition, Probe, Storage, Watched, Weight},
     vm::{Qemu, VmHost, backend::Hypervisor as _},
 };
@@ -21,7 +22,11 @@ pub(crate) fn start(
     config: &NodeConfig,
     components: &Components,
     raft: impl Fn() -> Condition + Send + Sync + 'static,
-    (transport, distances): (&Transport, Distances),
+    (transport, is_member, distances): (
+        &Transport,
+        impl Fn(u64) -> bool + Send + Sync + 'static,
+        Distances,
+    ),
     endpoint: Option<&Endpoint>,
     machines: Option<&VmHost<Qemu>>,
 ) -> Vec<Watched> {
@@ -54,7 +59,8 @@ pub(crate) fn start(
         std::future::ready(if closed {
             Condition::NotServing("the endpoint of iroh is closed: start the node again".into())
         } else {
-            match (transport.condition(), distances.problem()) {
+            // The transport also knows the former members that the configuration file lists.
+            match (transport.condition_among(&is_member), distances.problem()) {
                 (Condition::Serving, Some(far)) => Condition::Degraded(far),
                 (Condition::Degraded(why), Some(far)) => {
                     Condition::Degraded(format!("{far}; {why}"))
@@ -77,6 +83,7 @@ pub(crate) fn watch_storage(
     folders: Arc<Folders>,
     replica: Arc<Replica>,
     machines: Option<VmHost<Qemu>>,
+    images: Option<ImageHost>,
 ) -> Vec<Watched> {
     let folders = Patient::new(move || {
         let (folders, replica) = (Arc::clone(&folders), Arc::clone(&replica));
@@ -86,11 +93,11 @@ pub(crate) fn watch_storage(
             detached.or_else(|| folders.check_images().err())
         })
     });
-    let disks = machines.map(|host| {
+    let disks = (machines.is_some() || images.is_some()).then(|| {
         Patient::new(move || {
-            let host = host.clone();
+            let (machines, images) = (machines.clone(), images.clone());
             tokio::spawn(async move {
-                match host.survey().await {
+                match survey(machines, images).await {
                     Ok(problems) => summary(&problems),
                     Err(status) => Some(format!("they cannot be checked: {}", status.message())),
                 }
@@ -106,11 +113,25 @@ pub(crate) fn watch_storage(
         .collect()
 }
 
-/// Name of the component that reports missing, replaced and unrecorded disks.
+async fn survey(
+    machines: Option<VmHost<Qemu>>,
+    images: Option<ImageHost>,
+) -> blixard_rpc::Result<Vec<String>> {
+    let mut problems = Vec::new();
+    if let Some(machines) = machines {
+        problems.extend(machines.survey().await?);
+    }
+    if let Some(images) = images {
+        problems.extend(images.survey().await?);
+    }
+    Ok(problems)
+}
+
+/// Name of the component that reports missing, replaced and unrecorded disks, and damaged images.
 pub(crate) const DISKS: &str = "disks";
 
 fn summary(problems: &[String]) -> Option<String> {
-    match problems.split_at_checked(3) {
+    match problems.split_at_checked(MAX_NAMED_PROBLEMS) {
         Some((first, rest @ [_, ..])) => {
             Some(format!("{}; and {} more", first.join("; "), rest.len()))
         }
@@ -156,6 +177,9 @@ impl Probe for HypervisorProbe {
         Condition::from(ready)
     }
 }
+
+/// Number of problems with disks and images that the status of a node names at once.
+const MAX_NAMED_PROBLEMS: usize = 100;
 
 /// Interval of cheap probes.
 const LOOK_OFTEN: Duration = Duration::from_millis(500);

@@ -545,8 +545,8 @@ fn failed(error: impl fmt::Display) -> KvError {
     KvError::Other(Status::internal(error.to_string()))
 }
 
-/// Maximum size of a key and its value together. The rest of a command contains their lengths.
-const MAX_VALUE_BYTES: usize = MAX_COMMAND_BYTES - 16;
+/// Maximum size of a key and its value together. The rest of a command contains their names and lengths.
+const MAX_VALUE_BYTES: usize = MAX_COMMAND_BYTES - 32;
 
 /// More permits than calls can be in flight.
 const ALL_CALLS: u32 = 1 << 28;

@@ -50,18 +50,13 @@ impl Machine for Kv {
             Command::Remove { key } => state.remove(key.as_bytes()),
         }
     }
-
-    /// Nodes can go back to earlier releases.
-    fn keeps_first_log_format(&self) -> bool {
-        true
-    }
 }
 
 /// Returns whether a key is reserved for the nodes themselves. Clients of the store can neither read nor write such keys.
 #[must_use]
-pub fn is_reserved(key: &str) -> bool {
+pub(crate) fn is_reserved(key: &str) -> bool {
     key.starts_with(RESERVED)
 }
 
 /// Prefix of reserved keys.
-pub const RESERVED: &str = "\0blixard/";
+pub(crate) const RESERVED: &str = "\0blixard/";

@@ -6,4 +6,5 @@ mod leading;
 mod machine;
 
 pub use engine::{ClusterMembership, Members, Replica};
-pub use machine::{Command, Kv, RESERVED, is_reserved};
+pub use machine::{Command, Kv};
+pub(crate) use machine::{RESERVED, is_reserved};

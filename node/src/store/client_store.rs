@@ -16,7 +16,7 @@ use crate::{
 
 /// The key-value store for clients. It refuses reserved keys, which contain the roles of the peers.
 #[derive(Clone, Debug)]
-pub struct ClientStore(pub Arc<Replica>);
+pub(crate) struct ClientStore(pub Arc<Replica>);
 
 pub(crate) fn check(key: &str) -> Result<(), KvError> {
     if is_reserved(key) {

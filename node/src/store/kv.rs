@@ -12,6 +12,7 @@ use tokio::{
 use super::client_store::check;
 use crate::{
     cluster::directory::Directory,
+    failure::unreadable_store,
     replica::{
         Replica,
         api::{KvError, Node as _},
@@ -172,7 +173,7 @@ impl Kv for KvHost {
                 outcome.keys = keys
                     .map_err(io::Error::other)
                     .flatten()
-                    .map_err(Status::from)?;
+                    .map_err(unreadable_store)?;
             }
         }
         Ok(outcome)

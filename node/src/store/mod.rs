@@ -3,4 +3,4 @@
 mod client_store;
 pub mod kv;
 
-pub use client_store::ClientStore;
+pub(crate) use client_store::ClientStore;

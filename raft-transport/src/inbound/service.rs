@@ -18,7 +18,7 @@ use crate::{
     engine::{Ask, Engine},
     member::INSECURE_SENDER,
     schedule::{Batched, Unbatched},
-    state::{PeerState, Refused, TransportState},
+    state::{PeerState, Refused, TransportState, lock},
 };
 
 use super::snapshot::SnapshotCall;
@@ -36,42 +36,24 @@ impl<E: Engine> Inbound<E> {
         Self { shared, engine }
     }
 
+    pub(crate) fn knows(&self, caller: &blixard_rpc::Peer) -> bool {
+        self.shared.knows(caller)
+    }
+
     /// Identifies the calling member by the identity that its transport has proved.
     ///
     /// # Errors
     /// Returns `UNAUTHENTICATED` if the caller has proved no identity, and `PERMISSION_DENIED` if it is not a member.
     fn sender(&self, cx: &Context) -> Result<Arc<PeerState>> {
         let caller = cx.peer();
-        let is_unproven = matches!(
-            caller,
-            Caller::Memory | Caller::Address(_) | Caller::Unknown
-        );
         let shared = &self.shared;
-        let sender = if is_unproven && shared.config.insecure {
+        let sender = if shared.trusts_the_word_of(caller) {
             let word = cx.metadata().get(INSECURE_SENDER);
             word.and_then(|word| shared.peer(word.parse().ok()?))
-        } else if is_unproven {
-            return Err(shared.refuse(
-                Refused::Unproven,
-                caller,
-                Status::unauthenticated(format!(
-                    "{caller} is not authenticated: call over iroh, or over gRPC with mutual TLS"
-                )),
-            ));
         } else {
             shared.identify(caller)
         };
-        let Some(sender) = sender else {
-            return Err(shared.refuse(
-                Refused::Stranger,
-                caller,
-                Status::permission_denied(format!(
-                    "{caller} is not a member of the cluster of member {}",
-                    shared.config.id
-                )),
-            ));
-        };
-        Ok(sender)
+        sender.ok_or_else(|| shared.refuse_stranger(caller))
     }
 
     /// Identifies the calling member, and checks that the request is for this cluster and member.
@@ -311,6 +293,32 @@ impl TransportState {
         Ok(())
     }
 
+    /// Returns whether the caller is a member, which may be this one.
+    pub(crate) fn knows(&self, caller: &Caller) -> bool {
+        self.trusts_the_word_of(caller)
+            || self.identify(caller).is_some()
+            || *lock(&self.own) == *caller
+    }
+
+    fn trusts_the_word_of(&self, caller: &Caller) -> bool {
+        self.config.insecure && is_unproven(caller)
+    }
+
+    /// Returns `UNAUTHENTICATED` if the caller has proved no identity, and otherwise `PERMISSION_DENIED`.
+    pub(crate) fn refuse_stranger(&self, caller: &Caller) -> Status {
+        if is_unproven(caller) && !self.config.insecure {
+            let text = format!(
+                "{caller} is not authenticated: call over iroh, or over gRPC with mutual TLS"
+            );
+            return self.refuse(Refused::Unproven, caller, Status::unauthenticated(text));
+        }
+        let text = format!(
+            "{caller} is not a member of the cluster of member {}",
+            self.config.id
+        );
+        self.refuse(Refused::Stranger, caller, Status::permission_denied(text))
+    }
+
     /// Counts a refusal, and logs it if it repeats.
     pub(crate) fn refuse(&self, reason: Refused, caller: &Caller, status: Status) -> Status {
         if self.refused.add(reason) {
@@ -320,6 +328,13 @@ impl TransportState {
         tracing::debug!(caller = %OneLine(&caller), reason = reason.name(), %status, "refused");
         status
     }
+}
+
+const fn is_unproven(caller: &Caller) -> bool {
+    matches!(
+        caller,
+        Caller::Memory | Caller::Address(_) | Caller::Unknown
+    )
 }
 
 impl<E: Engine> Raft for Inbound<E> {
@@ -337,6 +352,13 @@ impl<E: Engine> Raft for Inbound<E> {
 
     async fn heartbeat(&self, cx: &Context, request: RaftRequest) -> Result<RaftMessage> {
         self.ask(cx, Ask::Heartbeat, request).await
+    }
+
+    async fn check(&self, cx: &Context, request: RaftRequest) -> Result<RaftMessage> {
+        let sender = self.checked_sender(cx, &request.cluster, request.target)?;
+        let question = RaftMessage::new(request.term, request.payload);
+        let answer = self.engine.check(sender.id(), question).await;
+        answer.map_err(self.count_malformed(cx))
     }
 
     async fn append(

@@ -32,7 +32,9 @@ async fn find_or_create_upload(
     {
         return Ok(known);
     }
-    let upload = Arc::new(IncomingSnapshot::new(&shared.config, sender.id(), begin).await?);
+    let upload = Arc::new(
+        IncomingSnapshot::new(&shared.config, &shared.snapshots, sender.id(), begin).await?,
+    );
     let replaced = lock(&sender.upload).replace(Arc::clone(&upload));
     if let Some(replaced) = replaced {
         // Invalidates the call that still sends the replaced upload.

@@ -23,7 +23,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::{Class, PeerStatus, Standing, Transport};
 
 use super::{
-    folder::Folder, member_node::MemberNode, observed::Observed, version::StandardMembership,
+    conversions::StandardMembership, folder::Folder, member_node::MemberNode, observed::Observed,
 };
 
 /// Status of the cluster according to the engine and the transport of this member.

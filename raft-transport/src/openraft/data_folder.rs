@@ -363,7 +363,7 @@ impl Remedy<'_> {
             io::ErrorKind::InvalidData,
             format!(
                 "{} {problem}: restore the file or the data folder, or replace the member: move {} away, start the node, \
-                 and run `node member replace {id}` on another node; nothing was changed",
+                 and run `blixard member replace {id}` on another node; nothing was changed",
                 path.display(),
                 self.folder.display()
             ),

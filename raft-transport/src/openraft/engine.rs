@@ -26,16 +26,18 @@ use crate::{
 
 use super::{
     codec::{decode, encode},
+    conversions::{HeartbeatResponse, authorize_transfer, from_append, from_heartbeat, member_ids},
     folder::{Electorate, Folder},
     format::{Decode, Encode},
     framed::{Unreadable, read_entries, read_snapshot},
     observed::Observed,
+    readers::{self, Electors, Readers},
     snapshot_data::SnapshotData,
     snapshot_file::SnapshotFile,
     state_store,
-    version::{HeartbeatResponse, authorize_transfer, from_append, from_heartbeat},
     with_store::{Ballot, Noted, Notes, WithStore},
 };
+use tokio::sync::OnceCell;
 
 /// Receiver of requests for openraft. Serve it with [`Transport::server`](crate::Transport::server).
 ///
@@ -47,9 +49,11 @@ where
 {
     running: Arc<OnceLock<Running<C, SM>>>,
     folder: Option<Folder>,
+    /// Set once the task of the engine has answered.
+    has_started: Arc<OnceCell<()>>,
 }
 
-type Running<C, SM> = (Raft<C, SM>, Arc<Observed>);
+type Running<C, SM> = (Raft<C, SM>, Arc<Observed>, Arc<Readers>);
 
 impl<C, SM> OpenRaft<C, SM>
 where
@@ -105,11 +109,28 @@ where
         observed.progress().window = Duration::from_millis(window.saturating_mul(2));
         let age = move || Some(metrics.borrow_watched().last_quorum_acked?.elapsed());
         let _ = observed.majority_age.set(Box::new(age));
-        let _ = self.running.set((raft, observed));
+        let readers = observed.readers.get_or_init(|| {
+            let readers = self.folder.as_ref().and_then(Folder::readers);
+            let (readers, metrics) = (readers.unwrap_or_default(), raft.server_metrics());
+            readers.start::<C>(*raft.node_id(), move || {
+                let metrics = metrics.borrow_watched();
+                Electors {
+                    members: member_ids::<C>(&metrics.membership_config),
+                    voters: metrics.membership_config.voter_ids().collect(),
+                }
+            });
+            readers
+        });
+        let readers = Arc::clone(readers);
+        let _ = self.running.set((raft, observed, readers));
     }
 
     fn raft(&self) -> Result<&Raft<C, SM>> {
         Ok(&self.running()?.0)
+    }
+
+    fn readers(&self) -> Result<&Readers> {
+        Ok(&self.running()?.2)
     }
 
     fn running(&self) -> Result<&Running<C, SM>> {
@@ -134,7 +155,14 @@ where
     /// Returns the data folder. If it is in doubt, first waits for the task of the engine, which reports no voters until it has started.
     async fn folder_with_voters(&self) -> Result<Option<&Folder>> {
         if self.folder.as_ref().is_some_and(Folder::is_in_doubt) {
-            self.raft()?.is_initialized().await.map_err(stopped)?;
+            let started = async || {
+                self.raft()?
+                    .is_initialized()
+                    .await
+                    .map(drop)
+                    .map_err(stopped)
+            };
+            self.has_started.get_or_try_init(started).await?;
         }
         Ok(self.folder.as_ref())
     }
@@ -149,8 +177,8 @@ where
     }
 
     /// Encodes a response, which states the data folder of this member.
-    fn seal(&self, message: impl Encode) -> Result<RaftMessage> {
-        encode(0, &Noted(self.with_store(message), Some(Notes::default())))
+    fn seal(&self, message: impl Encode, notes: Notes) -> Result<RaftMessage> {
+        encode(0, &Noted(self.with_store(message), Some(notes)))
     }
 
     fn with_store<T>(&self, message: T) -> WithStore<T> {
@@ -164,7 +192,7 @@ where
         from: MemberId,
         message: &RaftMessage,
     ) -> Result<(AppendEntriesRequest<C>, Option<Status>)> {
-        let (raft, observed) = self.running()?;
+        let (raft, observed, _) = self.running()?;
         let applied = applied(raft);
         let (request, unreadable) = read_entries::<C>(&message.payload, applied)?;
         let request = self.check_store(request)?;
@@ -172,7 +200,7 @@ where
         let refusal = unreadable.map(|it| observed.cannot_read(*raft.node_id(), message.term, it));
         let committed = request.leader_commit.as_ref().map(|it| it.index);
         observed.progress().committed(committed, applied);
-        Ok((request, refusal.map(Status::failed_precondition)))
+        Ok((request, refusal))
     }
 
     /// Answers each append request. The response stream ends after the first rejected or invalid request, or when the engine stops.
@@ -205,9 +233,13 @@ where
                 Some((request, (requests, receiver, error)))
             },
         );
-        let answers = raft
-            .stream_append(requests)
-            .map(move |answer| responder.seal(from_append(answer.map_err(stopped)?)));
+        // A member that has restarted with another program gets a new stream, whose first response describes that program.
+        let mut first_notes = Some(self.readers()?.full_notes());
+        let answers = raft.stream_append(requests).map(move |answer| {
+            let readers = responder.readers()?;
+            let notes = first_notes.take().unwrap_or_else(|| readers.notes());
+            responder.seal(from_append(answer.map_err(stopped)?), notes)
+        });
         let end = futures_util::stream::once(async move { stream_error.get().cloned() })
             .filter_map(|stream_error| std::future::ready(stream_error.map(Err)));
         Ok(Streaming::new(answers.chain(end)))
@@ -220,7 +252,7 @@ where
     SM: RaftStateMachine<C, SnapshotData: SnapshotData>,
 {
     async fn ask(&self, from: MemberId, ask: Ask, message: RaftMessage) -> Result<RaftMessage> {
-        let (raft, observed) = self.running()?;
+        let (raft, observed, readers) = self.running()?;
         match ask {
             Ask::Vote | Ask::PreVote => {
                 let (mut request, notes) = self.open::<VoteRequest<C>>(&message)?;
@@ -245,7 +277,7 @@ where
                     .filter(|_| notes.is_some_and(|it| it.wants_roster));
                 let notes = Notes {
                     roster: roster.map(|it| it()).unwrap_or_default(),
-                    ..Notes::default()
+                    ..readers.notes()
                 };
                 encode(
                     0,
@@ -262,19 +294,19 @@ where
                 let (request, _) = self.open::<TransferLeaderRequest<C>>(&message)?;
                 check::<C>(from, request.from_leader())?;
                 let answer = raft.handle_transfer_leader(request).await;
-                self.seal(answer.map_err(stopped)?)
+                self.seal(answer.map_err(stopped)?, readers.notes())
             }
             Ask::Heartbeat => {
                 let (request, refusal) = self.open_entries(from, &message).await?;
                 refusal.map_or(Ok(()), Err)?;
                 // Leaders of earlier releases do not tell whether they have a majority.
                 let (_, notes) = self.open::<AppendEntriesRequest<C>>(&message)?;
+                readers.hear(from, notes.as_ref(), true);
                 if let Some(age) = notes.map_or(Some(0), |it| it.majority_age_ms) {
                     observed.progress().confirm(Duration::from_millis(age));
                 }
-                self.seal(from_heartbeat(
-                    raft.append_entries(request).await.map_err(stopped)?,
-                ))
+                let answer = raft.append_entries(request).await.map_err(stopped)?;
+                self.seal(from_heartbeat(answer), readers.notes_for(from))
             }
         }
     }
@@ -288,15 +320,16 @@ where
     }
 
     async fn snapshot(&self, from: MemberId, received: ReceivedSnapshot) -> Result<RaftMessage> {
-        let head = read_snapshot::<C>(received.payload()).inspect_err(|status| {
-            let Some((raft, observed)) = self.running.get() else {
-                return;
+        let head = read_snapshot::<C>(received.payload()).map_err(|status| {
+            let Some((raft, observed, _)) = self.running.get() else {
+                return status;
             };
             let unreadable = Unreadable {
                 index: applied(raft).map_or(0, |it| it + 1),
                 cause: status.message().to_owned(),
             };
-            observed.cannot_read(*raft.node_id(), received.term(), unreadable);
+            let refusal = observed.cannot_read(*raft.node_id(), received.term(), unreadable);
+            status.with_metadata(refusal.metadata().clone())
         });
         let (vote, meta) = self.check_store(head?)?;
         self.check_leader(from, &vote).await?;
@@ -334,7 +367,12 @@ where
         if let HeartbeatResponse::HigherVote(vote) = from_heartbeat(flushed) {
             answer.vote = vote;
         }
-        self.seal(answer)
+        self.seal(answer, self.readers()?.notes())
+    }
+
+    async fn check(&self, from: MemberId, question: RaftMessage) -> Result<RaftMessage> {
+        let payload = readers::answer::<C>(self.readers()?, from, question.payload)?;
+        Ok(RaftMessage::new(0, payload))
     }
 
     fn adapter_state(&self) -> Option<Arc<dyn Any + Send + Sync>> {
@@ -367,6 +405,7 @@ where
         Self {
             running: Arc::clone(&self.running),
             folder: self.folder.clone(),
+            has_started: Arc::clone(&self.has_started),
         }
     }
 }
@@ -380,6 +419,7 @@ where
         Self {
             running: Arc::default(),
             folder: None,
+            has_started: Arc::default(),
         }
     }
 }

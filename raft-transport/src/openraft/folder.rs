@@ -6,11 +6,12 @@ use std::{
     fmt,
     future::Future,
     io,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status, observe::LogLimiter, status::OneLine};
+use blixard_rpc::{Result, Status, internal::LogLimiter, status::OneLine};
 use futures_util::future::join_all;
 use openraft::{
     BasicNode, RaftTypeConfig,
@@ -21,7 +22,7 @@ use openraft::{
 };
 use tokio::time::Instant;
 
-use crate::{MemberId, RaftMessage, SendError, platform::spawn};
+use crate::{MemberId, RaftMessage, SendError, Transport, platform::spawn};
 
 use super::{
     codec::{decode, encode},
@@ -29,6 +30,7 @@ use super::{
     inquiry::{inquiry, is_inquiry, lease_inquiry},
     log_store::LogStore,
     member_node::MemberNode,
+    readers::Readers,
     store_id::StoreId,
     with_store::{Ballot, WithStore},
 };
@@ -67,6 +69,8 @@ struct FolderState {
     expected: Mutex<Option<StoreId>>,
     /// Space on the disk of the folder, if its log is known.
     space: OnceLock<Space>,
+    /// The readers that the log consults, and the path of the folder, if its log is known.
+    log: OnceLock<(Arc<Readers>, Option<PathBuf>)>,
     /// Time of the latest request that was meant for this folder.
     addressed_at: Mutex<Option<Instant>>,
     ask: OnceLock<AskMember>,
@@ -75,10 +79,6 @@ struct FolderState {
     lost_line: LogLimiter<60>,
     doubt_line: LogLimiter<60>,
 }
-
-// Released types contain a folder, and were unwind safe. The callbacks are set once, and a panic in
-// one of them leaves no field half changed.
-impl std::panic::RefUnwindSafe for FolderState {}
 
 type StoreOf = fn(&dyn Any) -> Option<StoreId>;
 type Confirm = BoxFuture<'static, io::Result<()>>;
@@ -110,7 +110,28 @@ impl Folder {
             Self::new(log.store_id())
         };
         let _ = folder.0.space.set(log.space().clone());
+        let _ = folder
+            .0
+            .log
+            .set((Arc::clone(&log.readers), log.folder.clone()));
         folder
+    }
+
+    /// Returns the readers that the log consults.
+    pub(super) fn readers(&self) -> Option<Arc<Readers>> {
+        Some(Arc::clone(&self.0.log.get()?.0))
+    }
+
+    /// Lets the log ask other members over this transport, and the transport receive snapshots in this folder.
+    pub(super) fn set_transport(&self, transport: &Transport) {
+        let Some((readers, path)) = self.0.log.get() else {
+            return;
+        };
+        readers.set_transport(transport.clone());
+        if let Some(path) = path {
+            let shared = transport.shared();
+            shared.snapshots.set_data_folder(&shared.config, path);
+        }
     }
 
     /// Makes writes fail if the disk is full, instead of waiting for space.
@@ -143,6 +164,7 @@ impl Folder {
             followed: Mutex::default(),
             expected: Mutex::default(),
             space: OnceLock::new(),
+            log: OnceLock::new(),
             addressed_at: Mutex::default(),
             ask: OnceLock::new(),
             electorate: OnceLock::new(),
@@ -233,7 +255,7 @@ impl Folder {
     fn lost(&self, me: MemberId, expected: StoreId) -> String {
         format!(
             "member {me} has lost its data: the cluster knows its data folder {expected}, but the node was started with the folder {}; \
-             mount the disk with the right folder and restart the node, or replace the member with `node member replace {me}`",
+             mount the disk with the right folder and restart the node, or replace the member with `blixard member replace {me}`",
             self.0.id
         )
     }
@@ -246,7 +268,7 @@ impl Folder {
             format!(
                 "does not lead alone: stop the node; if it is still the only member, confirm its \
                  data with `node recover --force FILE`, where FILE is its configuration file; if \
-                 the cluster has other members, run `node member replace {me}`"
+                 the cluster has other members, run `blixard member replace {me}`"
             )
         } else {
             format!(
@@ -549,7 +571,7 @@ mod tests {
         for part in [
             "member 2 has lost its data",
             "mount the disk",
-            "`node member replace 2`",
+            "`blixard member replace 2`",
         ] {
             assert!(
                 problem.contains(part) && refused.message().contains(part),

@@ -5,15 +5,14 @@
 //! snapshot: | 0xff (10 times) | vote, folder, in postcard | metadata in CBOR |
 //! ```
 //!
-//! The fields of the protocol come first, so no value can shift them. The releases up to 0.1.1 send entries without a length, followed by the
-//! commit index. They refuse a framed request, whose first bytes are not a number in postcard. A member shows that it reads both forms by the
-//! [notes](super::with_store::Notes) in its responses.
+//! The fields of the protocol come first, so no value can shift them. The first bytes are not a number in postcard, and so distinguish these
+//! requests from those without values of the application: heartbeats, and snapshots of `BasicNode`s.
 
 use std::any::TypeId;
 
 use blixard_rpc::{
     Result, Status,
-    proto::{read_stored, write_stored},
+    internal::{read_stored, write_stored},
 };
 use openraft::{
     BasicNode, RaftTypeConfig,
@@ -27,11 +26,11 @@ use postcard::take_from_bytes;
 use super::{
     codec::malformed,
     format::{
-        Decode, Encode, Part, check_members,
-        entry::{self, Encoding, put},
+        Decode, Encode, Part,
+        entry::{self, put},
     },
     store_id::StoreId,
-    with_store::{WithStore, after_store, put_store},
+    with_store::{WithStore, after_store},
 };
 use crate::{MAX_BATCH_BYTES, MAX_PAYLOAD_BYTES};
 
@@ -64,58 +63,30 @@ impl<C: RaftTypeConfig> Splitter<C> {
             .or_else(|| self.request.prev_log_id.clone())
     }
 
-    /// Encodes the next part. If it is not known whether the member reads framed requests, the part has no entries.
-    pub(super) fn next(
-        &mut self,
-        is_framed: Option<bool>,
-        store: Option<StoreId>,
-    ) -> Result<Vec<u8>, String> {
-        let (previous, first) = (self.reached(), self.taken);
-        let (vote, committed) = (
-            self.request.vote.clone(),
-            self.request.leader_commit.clone(),
-        );
+    /// Encodes the next part.
+    pub(super) fn next(&mut self, store: Option<StoreId>) -> Result<Vec<u8>, String> {
         let mut out = Vec::with_capacity(FIRST_BYTES);
-        if is_framed == Some(true) {
-            out.extend(FRAMED);
-            put(
-                &(
-                    Part(&vote),
-                    Part(&previous),
-                    Part(&committed),
-                    store.as_ref().map(StoreId::as_bytes),
-                ),
-                &mut out,
-            )?;
-            let (is_careful, max_bytes) = (self.is_careful, MAX_PAYLOAD_BYTES - 2 * HEAD_BYTES);
-            self.take(&mut out, |entry, out| {
-                let start = out.len();
-                out.extend([0; LENGTH_BYTES]);
-                if is_careful {
-                    entry::write::<C>(entry, Encoding::Cbor, max_bytes, out)?;
-                } else {
-                    entry::write_unchecked::<C>(entry, max_bytes, out)?;
-                }
-                let length = (out.len() - start - LENGTH_BYTES) as u32;
-                out[start..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
-                Ok(())
-            })?;
-            return Ok(out);
-        }
-        let mut entries = Vec::new();
-        if is_framed.is_some() {
-            self.take(&mut entries, |entry, out| {
-                let written = entry::write_unframed::<C>(entry, out).map(drop);
-                written.map_err(|cause| format!("{cause}, and the member reads only postcard: upgrade its blixard-raft-transport"))
-            })?;
-        }
-        put(
-            &(Part(&vote), Part(&previous), self.taken - first),
-            &mut out,
-        )?;
-        out.extend(entries);
-        put(&Part(&committed), &mut out)?;
-        put_store(store, &mut out);
+        out.extend(FRAMED);
+        let head = (
+            Part(&self.request.vote),
+            Part(&self.reached()),
+            Part(&self.request.leader_commit),
+            store.as_ref().map(StoreId::as_bytes),
+        );
+        put(&head, &mut out)?;
+        let (is_careful, max_bytes) = (self.is_careful, MAX_PAYLOAD_BYTES - 2 * HEAD_BYTES);
+        self.take(&mut out, |entry, out| {
+            let start = out.len();
+            out.extend([0; LENGTH_BYTES]);
+            if is_careful {
+                entry::write_accepted::<C>(entry, max_bytes, out)?;
+            } else {
+                entry::write_unchecked::<C>(entry, max_bytes, out)?;
+            }
+            let length = (out.len() - start - LENGTH_BYTES) as u32;
+            out[start..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+            Ok(())
+        })?;
         Ok(out)
     }
 
@@ -201,23 +172,16 @@ pub(super) fn read_entries<C: RaftTypeConfig>(
     ))
 }
 
-/// Decodes a request of an earlier release. A misread command shifts all later bytes, so nothing after the head is used if any sign of that
-/// appears.
+/// Decodes a request in the form of a heartbeat, with which a leader may open its stream. Entries in that form have no length, so a
+/// misread command would shift all later bytes. They are refused unread.
 fn read_unframed<C: RaftTypeConfig>(
     bytes: &[u8],
 ) -> Result<(WithStore<AppendEntriesRequest<C>>, Option<Unreadable>)> {
-    let cause = match WithStore::<AppendEntriesRequest<C>>::take_from(bytes) {
-        Ok((it, _)) if it.message.entries.is_empty() => return Ok((it, None)),
-        Ok((_, rest)) if !after_store(rest).is_empty() => "bytes are left over".to_owned(),
-        Ok((it, _)) if is_plausible(&it.message) => return Ok((it, None)),
-        Ok(_) => "the log ids contradict each other".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    let (Part(vote), Part(prev_log_id), count @ 1_u64..) =
-        postcard::from_bytes(bytes).map_err(malformed)?
-    else {
-        return Err(malformed(cause));
-    };
+    let (Part(vote), Part(prev_log_id), count) =
+        postcard::from_bytes::<(_, _, u64)>(bytes).map_err(malformed)?;
+    if count == 0 {
+        return Ok((WithStore::from_bytes(bytes).map_err(malformed)?, None));
+    }
     let message = AppendEntriesRequest {
         vote,
         prev_log_id,
@@ -226,17 +190,10 @@ fn read_unframed<C: RaftTypeConfig>(
     };
     let unreadable = Unreadable {
         index: first_index(&message),
-        cause: format!(
-            "the {count} entries from there on do not fit their type ({cause}), and commands cannot change while the leader sends postcard"
-        ),
+        cause: OLD_LEADER.to_owned(),
     };
-    Ok((
-        WithStore {
-            message,
-            store: None,
-        },
-        Some(unreadable),
-    ))
+    let store = None;
+    Ok((WithStore { message, store }, Some(unreadable)))
 }
 
 /// Returns whether the entries follow each other, and no log id is newer than the leader.
@@ -276,10 +233,9 @@ pub(super) fn has_own_nodes<C: RaftTypeConfig>() -> bool {
 pub(super) fn write_snapshot<C: RaftTypeConfig>(
     vote: &VoteOf<C>,
     meta: &SnapshotMetaOf<C>,
-    is_framed: bool,
     store: Option<StoreId>,
 ) -> Result<Vec<u8>, String> {
-    if !is_framed || !has_own_nodes::<C>() {
+    if !has_own_nodes::<C>() {
         return WithStore {
             message: (vote, meta),
             store,
@@ -306,6 +262,9 @@ pub(super) fn read_snapshot<C: RaftTypeConfig>(
         ))
     };
     let Some(bytes) = bytes.strip_prefix(&FRAMED) else {
+        if has_own_nodes::<C>() {
+            return Err(unreadable(OLD_LEADER));
+        }
         let (head, rest) = WithStore::take_from(bytes).map_err(malformed)?;
         return after_store(rest)
             .is_empty()
@@ -315,12 +274,13 @@ pub(super) fn read_snapshot<C: RaftTypeConfig>(
     let ((Part(vote), store), rest) =
         take_from_bytes::<(_, Option<[u8; 16]>)>(bytes).map_err(malformed)?;
     let meta = read_stored(rest).map_err(|cause| unreadable(&cause))?;
-    check_members::<C>(&meta).map_err(|cause| unreadable(&cause))?;
     Ok(WithStore {
         message: (vote, meta),
         store: store.map(StoreId::from),
     })
 }
+
+const OLD_LEADER: &str = "the leader runs a release before 0.1.2, which sends values without their length; run 0.1.2 on all members first";
 
 const FRAMED: [u8; 10] = [0xff; 10];
 const LENGTH_BYTES: usize = 4;

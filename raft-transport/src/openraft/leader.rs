@@ -1,11 +1,12 @@
 //! Writes on the leader, and the channel through which other members reach it.
 
-use std::time::Duration;
+use std::{sync::Mutex, time::Duration};
 
 use blixard_rpc::{
-    Channel, Code, Dispatch, Layer as _, Result, Status,
+    Channel, Code, Dispatch, Layer as _, Memory, Peer, Result, Router, Status,
     call::{Request, Response},
     middleware::Retry,
+    peers::ConnectedPeers,
 };
 use openraft::{
     async_runtime::watch::WatchReceiver as _,
@@ -14,15 +15,16 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::Class;
+use crate::{Class, state::lock};
 
 use super::{
     cluster::Cluster,
+    conversions::StandardMembership,
     format::entry::{Encoding, write_value},
     machine::MAX_COMMAND_BYTES,
     member_node::MemberNode,
     observed::Observed,
-    version::StandardMembership,
+    readers::{Subject, check},
 };
 
 impl<C, SM> Cluster<C, SM>
@@ -33,8 +35,9 @@ where
     /// Checks a command, replicates it, and returns the answer of the state machine. Use this method instead of the engine's `client_write`.
     ///
     /// # Errors
-    /// - `INVALID_ARGUMENT` if the command exceeds [`MAX_COMMAND_BYTES`], or if its type cannot read it back
-    /// - `FAILED_PRECONDITION` if this member does not lead; the command can then be sent again
+    /// - `INVALID_ARGUMENT` if the command exceeds [`MAX_COMMAND_BYTES`], if its type cannot read it back, or if another member cannot read it
+    /// - `FAILED_PRECONDITION` if this member does not lead, or if members with another program are needed for a majority and do not answer;
+    ///   the command can then be sent again
     /// - `UNKNOWN` if the member has lost the leadership or has stopped meanwhile. Only in this case can the command still take effect.
     ///
     /// # Cancel safety
@@ -42,11 +45,9 @@ where
     pub async fn write(&self, command: C::D) -> Result<C::R> {
         // The leader applies what the others will read, and not, for example, a field with `#[serde(skip)]`.
         let command = write_value(&command, Encoding::Cbor, MAX_COMMAND_BYTES, &mut Vec::new());
-        let command = command
-            .and_then(|it| self.check_postcard(&it).map(|()| it))
-            .map_err(|cause| {
-                Status::invalid_argument(format!("the command is refused, because {cause}"))
-            })?;
+        let command = command.map_err(|cause| {
+            Status::invalid_argument(format!("the command is refused, because {cause}"))
+        })?;
         let not_leader = || {
             Status::failed_precondition(format!(
                 "member {} does not lead: send the command to the leader",
@@ -56,6 +57,15 @@ where
         if self.raft.metrics().borrow_watched().running_state.is_err() {
             return Err(not_leader());
         }
+        let observed = Observed::of(&self.raft);
+        let _approval = match observed.unlike_readers() {
+            None => None,
+            Some(_) if !self.raft.is_leader() => return Err(not_leader()),
+            // The box keeps the future of the usual write small.
+            Some(readers) => {
+                Some(Box::pin(check(readers, &self.transport, Subject::Command, &command)).await?)
+            }
+        };
         match self.raft.client_write(command).await {
             Ok(done) => Ok(done.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(not_leader()),
@@ -65,48 +75,53 @@ where
         }
     }
 
-    /// Checks that a command can reach the members of earlier releases.
-    fn check_postcard(&self, command: &C::D) -> Result<(), String> {
-        let unframed = Observed::of(&self.raft).progress().unframed.clone();
-        let is_member = |id: &u64| {
-            self.raft
-                .voter_ids()
-                .chain(self.raft.learner_ids())
-                .any(|it| it == *id)
-        };
-        let Some(id) = unframed.into_iter().find(is_member) else {
-            return Ok(());
-        };
-        let written = write_value(
-            command,
-            Encoding::Postcard,
-            MAX_COMMAND_BYTES,
-            &mut Vec::new(),
-        );
-        written.map(drop).map_err(|cause| {
-            format!("member {id} needs postcard until its upgrade, in which {cause}")
-        })
-    }
-
     /// Returns a channel to the application's services on the current leader, on the connections of the transport.
     ///
-    /// While this member leads, calls go to `local`, which has the same services, without the layers of the server. Calls wait for an election.
-    /// They are sent again only if no handler has seen them, or if their method is idempotent. A call that a former leader does not answer
-    /// fails with `UNAVAILABLE`.
+    /// Pass the router that this member serves, with its layers. While this member leads, its calls pass that router, so the same rules apply
+    /// on the leader as on a follower. In both cases, the caller is the key or certificate of this member.
     ///
-    /// The other members call with the key or certificate of their transport. The services must check their callers themselves.
+    /// Calls wait for an election. They are sent again only if no handler has seen them, or if their method is idempotent. A call that a former
+    /// leader does not answer fails with `UNAVAILABLE`.
+    ///
+    /// # Panics
+    /// Panics if the router lacks the service of [`Transport::server`](crate::Transport::server), because it is then not the one that the
+    /// other members call.
     #[must_use]
-    pub fn leader_channel(&self, local: impl Dispatch) -> Channel {
+    #[track_caller]
+    pub fn leader_channel(&self, router: Router) -> Channel {
+        assert!(
+            router
+                .services()
+                .any(|service| service.name == RAFT_SERVICE),
+            "pass the whole router that this member serves to `leader_channel`, with the Raft service and the layers; otherwise the leader's \
+             own calls would skip its authorization"
+        );
         Channel::new(Retry::new().layer(ToLeader {
             cluster: self.clone(),
-            local: Channel::new(local),
+            router,
+            local: Mutex::default(),
         }))
     }
 }
 
 struct ToLeader<C> {
     cluster: C,
-    local: Channel,
+    router: Router,
+    /// The connection to the router, and the identity with which it was opened.
+    local: Mutex<Option<(Peer, Channel)>>,
+}
+
+impl<C> ToLeader<C> {
+    /// Returns the channel to the own router. A member may learn its identity only from the log.
+    fn local(&self, own: Peer) -> Channel {
+        let mut local = lock(&self.local);
+        local.take_if(|(peer, _)| *peer != own);
+        let (_, channel) = local.get_or_insert_with(|| {
+            let memory = Memory::new(self.router.clone()).join(&ConnectedPeers::new(), own.clone());
+            (own, Channel::new(memory))
+        });
+        channel.clone()
+    }
 }
 
 impl<C, SM> Dispatch for ToLeader<Cluster<C, SM>>
@@ -134,7 +149,10 @@ where
         let leader = timeout(patience, elected).await.map_err(|_| no_leader())?;
         let channel = match transport.peer(leader) {
             Some(peer) => peer.channel()?,
-            None if leader == transport.id() => self.local.clone(),
+            None if leader == transport.id() => {
+                let own = lock(&transport.shared().own).clone();
+                self.local(own)
+            }
             None => return Err(no_leader()),
         };
         let replaced = async {
@@ -174,3 +192,5 @@ where
 }
 
 const POLL: Duration = Duration::from_millis(20);
+
+const RAFT_SERVICE: &str = "blixard.raft.v1.RaftService";

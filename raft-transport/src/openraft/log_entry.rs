@@ -35,31 +35,23 @@ pub(super) fn decode<C: RaftTypeConfig>(index: u64, bytes: &[u8]) -> io::Result<
 }
 
 /// Encodes an entry that the cluster has accepted, whatever its size.
-pub(super) fn encode<C: RaftTypeConfig>(
-    entry: &C::Entry,
-    encoding: Encoding,
-) -> Result<(C::Entry, Vec<u8>), String> {
-    encode_within::<C>(entry, encoding, usize::MAX)
+pub(super) fn encode<C: RaftTypeConfig>(entry: &C::Entry) -> Result<(C::Entry, Vec<u8>), String> {
+    let mut bytes = Vec::with_capacity(FIRST_BYTES);
+    let read = entry::write_accepted::<C>(entry, usize::MAX, &mut bytes)?;
+    Ok((read, bytes))
 }
 
-/// Encodes a new entry of this leader.
+/// Encodes a new entry of this leader. A command must fit CBOR, so that its type can change later.
 pub(super) fn encode_new<C: RaftTypeConfig>(
     entry: &C::Entry,
-    encoding: Encoding,
-) -> Result<(C::Entry, Vec<u8>), String> {
-    encode_within::<C>(entry, encoding, MAX_COMMAND_BYTES)
-}
-
-fn encode_within<C: RaftTypeConfig>(
-    entry: &C::Entry,
-    encoding: Encoding,
-    max_bytes: usize,
 ) -> Result<(C::Entry, Vec<u8>), String> {
     let mut bytes = Vec::with_capacity(FIRST_BYTES);
-    Ok((
-        entry::write::<C>(entry, encoding, max_bytes, &mut bytes)?,
-        bytes,
-    ))
+    let read = match entry::command::<C>(entry) {
+        Some(_) => entry::write::<C>(entry, Encoding::Cbor, MAX_COMMAND_BYTES, &mut bytes)?,
+        // The entry may be a change of the members, which nobody can refuse here.
+        None => entry::write_accepted::<C>(entry, MAX_COMMAND_BYTES, &mut bytes)?,
+    };
+    Ok((read, bytes))
 }
 
 /// Converts the commands of a log to CBOR, so that their type can change afterwards. After an error or a crash, the migration can be repeated.
@@ -87,7 +79,7 @@ pub(super) fn migrate<C: RaftTypeConfig>(
         };
         match decode::<C>(index, &bytes) {
             Ok(entry) => {
-                let (_, bytes) = encode::<C>(&entry, Encoding::Cbor).map_err(broken)?;
+                let (_, bytes) = encode::<C>(&entry).map_err(broken)?;
                 log.insert(index, bytes.as_slice()).map_err(broken)?;
             }
             Err(_) if Some(index) <= snapshot => {
@@ -141,7 +133,8 @@ mod tests {
         // Only an empty string is also a number in postcard.
         for (index, command) in (1..).zip(["", "old", ""]) {
             let entry = RaftEntry::new_normal(log_id::<Before>(1, 1, index), command.to_owned());
-            let (_, bytes) = encode::<Before>(&entry, Encoding::Postcard).unwrap();
+            let mut bytes = Vec::new();
+            entry::write::<Before>(&entry, Encoding::Postcard, usize::MAX, &mut bytes).unwrap();
             writing
                 .open_table(LOG)
                 .unwrap()

@@ -7,6 +7,7 @@ use std::{
     fmt::{self, Debug},
     io,
     ops::{Bound, Range, RangeBounds},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -30,10 +31,11 @@ use crate::{platform::spawn_blocking, state::lock};
 use super::{
     data_folder::{Identity, read},
     disk::{Mark, Space},
-    format::{Part, entry::Encoding},
+    format::Part,
     log_entry::{self, Refused},
     log_tail::{SharedTail, Tail},
-    log_writer::{self, COMMITTED, LOG, META, Op, PURGED, VOTE},
+    log_writer::{self, COMMITTED, LOG, META, Op, PURGED, READERS, VOTE},
+    readers::{Readers, check_entries},
     state::{broken, existing_table},
     store_id::StoreId,
 };
@@ -46,8 +48,10 @@ pub struct LogStore<C: RaftTypeConfig> {
     identity: Identity,
     is_copy: Arc<AtomicBool>,
     space: Space,
-    encoding: Encoding,
     pub(super) refused: Refused<LogIdOf<C>>,
+    pub(super) readers: Arc<Readers>,
+    /// Path of the data folder.
+    pub(super) folder: Option<PathBuf>,
     writer: Arc<Writer<C>>,
     reader: LogReader<C>,
 }
@@ -68,7 +72,6 @@ where
         mark: Option<Mark>,
         space: &Space,
         force: bool,
-        encoding: Encoding,
     ) -> io::Result<Self> {
         let database = Arc::new(database);
         let mut tail = read_tail::<C>(&database)?;
@@ -86,17 +89,26 @@ where
             tail.clone(),
             force,
         )?;
+        let writer = Arc::new(Writer {
+            space: space.clone(),
+            ops,
+            room: Arc::new(Semaphore::new(MAX_UNWRITTEN_KIB as usize)),
+        });
+        // The readers outlive the log, and must not keep its file open.
+        let saver = Arc::downgrade(&writer);
+        let readers = Readers::stored(&read_readers(&database)?, move |table| {
+            if let Some(writer) = saver.upgrade() {
+                writer.ops.send(Op::Readers(table.into()));
+            }
+        });
         Ok(Self {
             is_copy: Arc::new(AtomicBool::new(identity.is_copy)),
             identity,
             space: space.clone(),
-            encoding,
             refused: Refused::default(),
-            writer: Arc::new(Writer {
-                space: space.clone(),
-                ops,
-                room: Arc::new(Semaphore::new(MAX_UNWRITTEN_KIB as usize)),
-            }),
+            readers: Arc::new(readers),
+            folder: None,
+            writer,
             reader: LogReader { database, tail },
         })
     }
@@ -185,13 +197,17 @@ where
     /// Returns the entry that the log stores for `entry`, and its bytes. Only the leader can refuse a command.
     fn encode_entry(&self, entry: &C::Entry, leads: bool) -> Result<(C::Entry, Vec<u8>), String> {
         if !leads {
-            return log_entry::encode::<C>(entry, self.encoding);
+            return log_entry::encode::<C>(entry);
         }
-        log_entry::encode_new::<C>(entry, self.encoding).or_else(|cause| {
-            tracing::error!(entry = entry.index(), cause = %OneLine(&cause), "refused a command: `Cluster::write` tells the caller why");
-            lock(&self.refused).insert(entry.log_id());
-            log_entry::encode::<C>(&C::Entry::new_blank(entry.log_id()), self.encoding)
-        })
+        log_entry::encode_new::<C>(entry)
+            .or_else(|cause| log_entry::encode::<C>(&self.refuse(entry, &cause)))
+    }
+
+    /// Returns the blank entry that replaces a command.
+    fn refuse(&self, entry: &C::Entry, cause: &str) -> C::Entry {
+        tracing::error!(entry = entry.index(), cause = %OneLine(&cause), "refused a command: `Cluster::write` tells the caller why");
+        lock(&self.refused).insert(entry.log_id());
+        C::Entry::new_blank(entry.log_id())
     }
 
     async fn submit_and_wait(
@@ -246,12 +262,17 @@ where
         I: IntoIterator<Item = C::Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries = entries.into_iter();
-        let mut encoded = Vec::with_capacity(entries.size_hint().0);
+        let mut entries = Vec::from_iter(entries);
+        let mut encoded = Vec::with_capacity(entries.len());
         let mut kept = Vec::with_capacity(encoded.capacity());
         let mut bytes = 0;
         let vote = self.reader.tail.lock().vote.clone();
         let leads = vote.is_some_and(|it| it.is_committed() && is_own::<C>(&self.identity, &it));
+        if leads && !self.readers.are_alike() {
+            for (at, refusal) in Box::pin(check_entries::<C>(&self.readers, &entries)).await {
+                entries[at] = self.refuse(&entries[at], refusal.message());
+            }
+        }
         for entry in entries {
             let unfit =
                 |cause| broken(format!("entry {} cannot be stored: {cause}", entry.index()));
@@ -353,8 +374,9 @@ impl<C: RaftTypeConfig> Clone for LogStore<C> {
             identity: self.identity.clone(),
             is_copy: Arc::clone(&self.is_copy),
             space: self.space.clone(),
-            encoding: self.encoding,
             refused: Arc::clone(&self.refused),
+            readers: Arc::clone(&self.readers),
+            folder: self.folder.clone(),
             writer: Arc::clone(&self.writer),
             reader: self.reader.clone(),
         }
@@ -425,6 +447,15 @@ fn read_tail<C: RaftTypeConfig>(database: &Database) -> io::Result<Tail<C>> {
         last = Some(log_entry::decode::<C>(index.value(), bytes.value())?.log_id());
     }
     Ok(Tail::new(vote, committed, purged, last))
+}
+
+fn read_readers(database: &Database) -> io::Result<Vec<u8>> {
+    let transaction = database.begin_read().map_err(broken)?;
+    let Some(meta) = existing_table(&transaction, META)? else {
+        return Ok(Vec::new());
+    };
+    let table = meta.get(READERS).map_err(broken)?;
+    Ok(table.map(|it| it.value().to_vec()).unwrap_or_default())
 }
 
 /// Returns the entries of a range on the disk, and whether the limit has cut them short.

@@ -38,11 +38,14 @@ pub(super) enum Op<C: RaftTypeConfig> {
     Purge(u64, Vec<u8>, oneshot::Sender<io::Result<()>>),
     /// Records the file that the member uses.
     Origin(Vec<u8>, oneshot::Sender<io::Result<()>>),
+    /// Records the programs of the members.
+    Readers(Vec<u8>),
 }
 
 /// Table of the log entries.
 pub(super) const LOG: TableDefinition<'static, u64, &'static [u8]> = TableDefinition::new("log");
-/// Table of the vote, the last committed log id, the last purged log id, and the identity of the data folder.
+/// Table of the vote, the last committed log id, the last purged log id, the identity of the data folder, and the programs of
+/// the members.
 pub(super) const META: TableDefinition<'static, &'static str, &'static [u8]> =
     TableDefinition::new("meta");
 pub(super) const VOTE: &str = "vote";
@@ -51,6 +54,7 @@ pub(super) const PURGED: &str = "purged";
 pub(super) const STORE: &str = "store";
 pub(super) const MEMBER: &str = "member";
 pub(super) const ORIGIN: &str = "origin";
+pub(super) const READERS: &str = "readers";
 pub(super) const TRANSACTIONS: &str = "transactions";
 
 pub(super) fn spawn<C: RaftTypeConfig>(
@@ -274,6 +278,9 @@ impl<C: RaftTypeConfig> Writer<C> {
                 Step::Origin(bytes) => {
                     meta.insert(ORIGIN, bytes.as_slice()).map_err(broken)?;
                 }
+                Step::Readers(bytes) => {
+                    meta.insert(READERS, bytes.as_slice()).map_err(broken)?;
+                }
                 Step::Committed(bytes) => self.committed = Some(bytes),
                 Step::Truncate(from) => {
                     // Removes all entries in one transaction, so that no reader sees a gap.
@@ -310,6 +317,7 @@ enum Step {
     Truncate(u64),
     Purge(u64, Vec<u8>),
     Origin(Vec<u8>),
+    Readers(Vec<u8>),
 }
 
 impl<C: RaftTypeConfig> Op<C> {
@@ -321,6 +329,7 @@ impl<C: RaftTypeConfig> Op<C> {
                 room,
             } => (Step::Append(entries), Some(Waiter::Append(done, room))),
             Self::Vote(bytes, done) => (Step::Vote(bytes), Some(Waiter::Other(done))),
+            Self::Readers(bytes) => (Step::Readers(bytes), None),
             Self::Committed(bytes) => (Step::Committed(bytes), None),
             Self::Truncate(from, done) => (Step::Truncate(from), Some(Waiter::Other(done))),
             Self::Purge(upto, bytes, done) => (Step::Purge(upto, bytes), Some(Waiter::Other(done))),

@@ -10,7 +10,7 @@ use std::{
 use openraft::{RaftTypeConfig, impls, vote::RaftLeaderId};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{state::State, version::Payload};
+use super::{conversions::Payload, state::State};
 use crate::MAX_PAYLOAD_BYTES;
 
 /// Maximum size of an encoded [`Command`](Machine::Command), in bytes.
@@ -42,7 +42,7 @@ pub trait Machine: Send + Sync + 'static {
     /// Command of a client: a serde type or a `#[message]`, at most [`MAX_COMMAND_BYTES`] long.
     ///
     /// Commands are stored with the names of their fields and variants, so later versions can add some. Write them with
-    /// [`Cluster::write`](super::Cluster::write), which refuses a command that could not be replicated.
+    /// [`Cluster::write`](super::Cluster::write), which refuses a command that a member could not read.
     type Command: Clone + Debug + Display + Serialize + DeserializeOwned + Send + Sync + 'static;
     /// Response to a command. The default value is the response to entries without a command: the first entry of a leader, and membership
     /// changes.
@@ -54,13 +54,6 @@ pub trait Machine: Send + Sync + 'static {
     ///
     /// Returns the errors of `state`. An error stops this member. To reject a command, return an [`Answer`](Self::Answer) instead.
     fn apply(&self, state: &mut State<'_>, command: Self::Command) -> io::Result<Self::Answer>;
-
-    /// Returns whether the log keeps the format of release 0.1.1, so that a member can go back to that release. The default is `false`.
-    ///
-    /// That format identifies fields and variants by their position. Commands must then not change, except for new variants at the end.
-    fn keeps_first_log_format(&self) -> bool {
-        false
-    }
 }
 
 /// Type configuration of openraft for a [`Machine`]. Members have numeric ids, a term has one leader, and a node contains its address.
@@ -75,9 +68,7 @@ impl<M: Machine> RaftTypeConfig for Types<M> {
     type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = impls::Vote<Self::LeaderId>;
     type Payload = Payload<M::Command>;
-    #[cfg(not(feature = "openraft"))]
     type Membership = openraft::Membership<u64, impls::BasicNode>;
-    #[cfg(not(feature = "openraft"))]
     type MembershipEdit = openraft::ChangeMembers<u64, impls::BasicNode>;
     type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     #[cfg(feature = "testing")]

@@ -18,13 +18,13 @@ use tokio::{
 use crate::{Member, MemberId, Transport};
 
 use super::{
+    conversions::StandardMembership,
     folder::Folder,
     member_info::MemberInfo,
     member_node::MemberNode,
     membership::{Membership, committed},
     observed::Observed,
     roster::{Roster, exchange},
-    version::StandardMembership,
     with_store::WithStore,
 };
 

@@ -27,12 +27,15 @@ use crate::{Member, MemberId, SendError, Transport};
 
 use super::{
     codec::{decode, encode},
+    conversions::StandardMembership,
     folder::Folder,
+    framed::has_own_nodes,
     inquiry::inquiry,
     member_info::{MemberInfo, NAMES},
     member_node::MemberNode,
+    observed::Observed,
+    readers::{Subject, check},
     store_id::StoreId,
-    version::StandardMembership,
     with_store::WithStore,
 };
 
@@ -194,7 +197,7 @@ where
     /// # Errors
     /// - `ALREADY_EXISTS` if the id, the key or the data folder belongs to another member
     /// - `UNAVAILABLE` if the new member or a majority of the voters does not answer
-    /// - `FAILED_PRECONDITION` if this member is not the leader
+    /// - `FAILED_PRECONDITION` if this member is not the leader, or if the new member cannot read the log
     pub async fn add(&self, id: MemberId, info: MemberInfo) -> Result<()> {
         self.add_node(id, C::Node::default().with_info(info)).await
     }
@@ -202,7 +205,7 @@ where
     /// Same as [`add`](Self::add), with the application's own [type for nodes](MemberNode).
     ///
     /// # Errors
-    /// Returns the errors of [`add`](Self::add).
+    /// Returns the errors of [`add`](Self::add), and `INVALID_ARGUMENT` if a member cannot read the node.
     pub async fn add_node(&self, id: MemberId, node: C::Node) -> Result<()> {
         let info = node.info();
         let _turn = self.turn().await?;
@@ -538,6 +541,13 @@ where
 
     /// Adds a member as a learner, waits until it has caught up, and lets it vote.
     async fn admit(&self, id: MemberId, node: C::Node) -> Result<()> {
+        let observed = Observed::of(&self.raft);
+        if has_own_nodes::<C>()
+            && let Some(readers) = observed.unlike_readers()
+        {
+            check(readers, &self.transport, Subject::Node, &node).await?;
+        }
+        observed.progress().stopped.remove(&id);
         let node = [(id, node)].into();
         let added = self.change(ChangeMembers::AddNodes(node), true).await?;
         self.caught_up(id, added.log_id).await?;
@@ -608,7 +618,7 @@ where
         )))
     }
 
-    /// Waits until a member has the entry `added`, and nearly all later entries.
+    /// Waits until a member has the entry `added`, and nearly all later entries. Removes a learner that cannot read the log.
     async fn caught_up(&self, id: MemberId, added: LogIdOf<C>) -> Result<()> {
         let mut changes = self.raft.metrics();
         let began = Instant::now();
@@ -621,6 +631,13 @@ where
             let last = metrics.last_log_index.unwrap_or_default();
             if matched.is_some_and(|it| it >= added && last.saturating_sub(it.index) <= LAG) {
                 return Ok(());
+            }
+            let stop = Observed::of(&self.raft).progress().stopped.remove(&id);
+            if let Some(cause) = stop.filter(|_| !voters(&metrics).contains(&id)) {
+                self.expel(&metrics, id).await?;
+                return Err(Status::failed_precondition(format!(
+                    "member {id} was not added: start it with the program of the leader, and repeat the call: {cause}"
+                )));
             }
             let answered = metrics.heartbeat.as_ref().and_then(|it| *it.get(&id)?);
             let silent = answered.map_or_else(|| began.elapsed(), |at| at.elapsed());

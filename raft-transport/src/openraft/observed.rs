@@ -1,17 +1,17 @@
 //! [`Observed`]: what the adapter sees of a member, and the engine's metrics do not show.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
-use blixard_rpc::{observe::LogLimiter, status::OneLine};
+use blixard_rpc::{Status, internal::LogLimiter, status::OneLine};
 use bytes::Bytes;
 use openraft::{Raft, RaftTypeConfig, storage::RaftStateMachine};
 use tokio::time::Instant;
 
-use super::{framed::Unreadable, with_store::Notes};
+use super::{framed::Unreadable, readers::Readers, with_store::Notes};
 use crate::{MemberId, state::lock};
 
 /// State that the parts of the adapter share. It is an extension of the engine.
@@ -23,10 +23,8 @@ pub(super) struct Observed {
     pub(super) majority_age: OnceLock<Source<Option<Duration>>>,
     /// Returns the members that this one knows, encoded for the notes.
     pub(super) roster: OnceLock<Source<Bytes>>,
+    pub(super) readers: OnceLock<Arc<Readers>>,
 }
-
-// The released `OpenRaft` contains this type, and was unwind safe. The callbacks are set once, and only read.
-impl std::panic::RefUnwindSafe for Observed {}
 
 type Source<T> = Box<dyn Fn() -> T + Send + Sync>;
 
@@ -39,25 +37,33 @@ impl Observed {
         lock(&self.progress)
     }
 
-    /// Returns the notes for a heartbeat of this member.
-    pub(super) fn heartbeat_notes(&self) -> Option<Notes> {
+    /// Returns the notes for a heartbeat to a member.
+    pub(super) fn heartbeat_notes(&self, to: MemberId) -> Option<Notes> {
         let age = self.majority_age.get()?();
         if let Some(age) = age {
             self.progress().confirm(age);
         }
         Some(Notes {
             majority_age_ms: age.map(|it| it.as_millis() as u64),
-            ..Notes::default()
+            ..self.readers.get()?.notes_for(to)
         })
     }
 
-    /// Records and logs an entry of the leader of `term`. Returns the text for that leader.
+    /// Returns the readers if a member needs a question before the leader accepts a value.
+    pub(super) fn unlike_readers(&self) -> Option<&Readers> {
+        self.readers
+            .get()
+            .map(Arc::as_ref)
+            .filter(|it| !it.are_alike())
+    }
+
+    /// Records and logs an entry of the leader of `term`. Returns the error for that leader.
     pub(super) fn cannot_read(
         &self,
         me: MemberId,
         term: u64,
         Unreadable { index, cause }: Unreadable,
-    ) -> String {
+    ) -> Status {
         let text = format!(
             "member {me} cannot read entry {index}: {cause}; it stops before this entry, and catches up after its upgrade"
         );
@@ -69,7 +75,9 @@ impl Observed {
         if known.as_ref().is_none_or(|(of, ..)| *of <= term) {
             *known = Some((term, index, text.clone()));
         }
-        text
+        let mut status = Status::failed_precondition(text);
+        let _ = status.metadata_mut().insert(UNREADABLE, index.to_string());
+        status
     }
 }
 
@@ -91,8 +99,8 @@ pub(super) struct Progress {
     unreadable: Option<(u64, u64, String)>,
     /// The last failure of the replication to each member, unless it has accepted a whole request since.
     pub(super) failures: BTreeMap<MemberId, String>,
-    /// Members whose last response had no notes, so that they read only postcard.
-    pub(super) unframed: BTreeSet<MemberId>,
+    /// The text with which each member has last refused an entry that it cannot read.
+    pub(super) stopped: BTreeMap<MemberId, String>,
 }
 
 impl Progress {
@@ -155,6 +163,9 @@ impl Progress {
         (*of >= term && applied < Some(*index)).then(|| text.clone())
     }
 }
+
+/// Key in the metadata of an error, with the index of the entry that the member cannot read.
+pub(super) const UNREADABLE: &str = "raft-unreadable-entry";
 
 /// Time for which a member that serves can be behind, unless its election timeout is long.
 const MAX_LAG: Duration = Duration::from_secs(5);

@@ -13,10 +13,10 @@ use redb::{Database, backends::InMemoryBackend};
 use super::{
     data_folder::{DataFolder, Identity},
     disk::Space,
-    format::entry::Encoding,
     log_entry::migrate,
     log_store::LogStore,
     machine::{Machine, Types},
+    readers::executable,
     state::broken,
     state_store::StateStore,
 };
@@ -73,11 +73,11 @@ impl StoreOptions {
 
 /// Opens the log and the state machine of a member in `folder`, and creates the files if the folder is new.
 ///
-/// The folder contains `log.redb`, `log-*.mark`, `state.redb` and `snapshots/`, and belongs to a
+/// The folder contains `log.redb`, `log-*.mark`, `state.redb`, `snapshots/` and `incoming/`, and belongs to a
 /// single member. It can be opened again after a crash at any time. The function reads all data to
 /// verify its checksums. Other users lose their access to the folder.
 ///
-/// A log of release 0.1.1 or earlier is converted, unless the machine [keeps that format](Machine::keeps_first_log_format).
+/// A log of the first format is converted, which needs space for a second copy.
 ///
 /// # Errors
 ///
@@ -133,15 +133,13 @@ pub(super) fn open_within<M: Machine>(
         (opened.log, opened.state, opened.identity, Some(mark))
     };
     let force = options.durability == Durability::Fsync;
-    let mut encoding = Encoding::Cbor;
     if redb_stamp::has_first_format(&log)? {
-        if machine.keeps_first_log_format() {
-            encoding = Encoding::Postcard;
-        } else {
-            migrate::<Types<M>>(&log, &folder.join("log.redb"), snapshot)?;
-        }
+        migrate::<Types<M>>(&log, &folder.join("log.redb"), snapshot)?;
     }
-    let log = LogStore::new(log, identity, mark, &space, force, encoding)?;
+    let mut log = LogStore::new(log, identity, mark, &space, force)?;
+    log.folder = Some(folder.to_owned());
+    // Reads the executable on this thread, which may block, so that the start of the engine need not.
+    executable();
     let state = StateStore::new(
         state,
         folder.join("snapshots"),

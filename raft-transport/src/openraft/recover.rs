@@ -142,6 +142,20 @@ impl Recovery {
         self.folder.identity.is_copy
     }
 
+    /// Returns the latest term that the member knows.
+    #[must_use]
+    pub const fn term(&self) -> u64 {
+        self.end.term
+    }
+
+    /// Makes the new cluster begin after this term too. Pass the term of an earlier recovery, which the
+    /// folder does not know and the clock may not have reached.
+    #[must_use]
+    pub fn after_term(mut self, term: u64) -> Self {
+        self.end.term = self.end.term.max(term);
+        self
+    }
+
     /// Turns the folder into a cluster that consists of this member alone. Keeps all entries of the log.
     ///
     /// The folder gets a new id, which the function returns, so that former members cannot send requests to this one.

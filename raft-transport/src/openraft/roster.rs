@@ -14,12 +14,12 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     codec::{decode, encode},
+    conversions::StandardMembership,
     format::Part,
     inquiry::inquiry,
     member_info::MemberInfo,
     member_node::MemberNode,
     observed::Observed,
-    version::StandardMembership,
     with_store::{Noted, Notes},
 };
 use crate::{MemberId, Transport, state::Refused};

@@ -1,6 +1,6 @@
 //! [`WithStore`]: a message of the engine that is followed by the id of a data folder, and by [`Notes`].
 
-use blixard_rpc::{Message as _, call::Codec, message};
+use blixard_rpc::{Message as _, codec::Codec, message};
 use bytes::{Bytes, BytesMut};
 use postcard::{Error, Result};
 
@@ -17,7 +17,7 @@ use super::{
 /// | message, in postcard | marker (8 bytes) | id (16 bytes) |
 /// ```
 ///
-/// postcard ignores bytes after the message, so earlier releases accept both forms. The id is read from the position where the message
+/// postcard ignores bytes after the message, so a reader accepts both forms. The id is read from the position where the message
 /// ends, and not from the end of the payload, which could be the value of a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct WithStore<T> {
@@ -89,6 +89,12 @@ pub(super) struct Notes {
     pub(super) wants_roster: bool,
     /// In the response: the members that the sender knows.
     pub(super) roster: Bytes,
+    /// The program of the sender. Releases up to 0.1.2 send none of the following fields.
+    pub(super) program: u64,
+    /// Hash of the sender's table of the programs of all members.
+    pub(super) readers_hash: u64,
+    /// That table, if the receiver may have another one.
+    pub(super) readers: Bytes,
 }
 
 /// A [`WithStore`] or a [`Ballot`] without values of the application, followed by notes.
@@ -132,7 +138,7 @@ impl<T: Decode> Decode for Noted<T> {
     }
 }
 
-pub(super) fn put_store(store: Option<StoreId>, out: &mut Vec<u8>) {
+fn put_store(store: Option<StoreId>, out: &mut Vec<u8>) {
     if let Some(store) = store {
         out.extend(MARKER);
         out.extend(store.as_bytes());

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Context, Status, Streaming, backoff::Backoff, call::Sender};
+use blixard_rpc::{Backoff, Context, Status, Streaming, call::Sender};
 use blixard_services::raft::{
     Raft as _, RaftMessage, SnapshotBegin, SnapshotChunk, SnapshotEnd, SnapshotPart,
     SnapshotProgress,
@@ -179,7 +179,7 @@ where
 
     /// Makes one attempt, which is a single call.
     async fn attempt(&mut self) -> Result<RaftMessage, AttemptError> {
-        let (parts, stream) = Streaming::channel(2);
+        let (parts, stream) = Streaming::strict_channel(2);
         let begin = SnapshotPart::Begin(SnapshotBegin {
             cluster: self.shared.config.cluster.clone(),
             target: self.state.id(),

@@ -4,7 +4,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use blixard_rpc::backoff::Backoff;
+use blixard_rpc::Backoff;
 use blixard_services::raft::RaftMessage;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use super::queue::{Full, Queue};
 
 /// State machine for the one-way messages of one class to one peer.
 #[derive(Debug)]
-pub struct Lane {
+pub(crate) struct Lane {
     queue: Queue,
     in_flight: QueueLimits,
     reopen: Backoff,
@@ -64,7 +64,7 @@ struct SentBatch {
 
 /// Numbers of dropped messages since the last [`Lane::take_drops`], by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Drops {
+pub(crate) struct Drops {
     /// Messages that were too old.
     pub stale: usize,
     /// Messages that a newer one has replaced.
@@ -77,7 +77,7 @@ pub struct Drops {
 
 /// Next step of the task that manages the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Open the stream with this number. The task that writes to the stream calls [`Lane::next`] with the number. When the stream is over,
     /// call [`Lane::lost`] or [`Lane::ended`].
     Open(u64),
@@ -89,7 +89,7 @@ pub enum Step {
 
 /// Next action of the writer of a stream.
 #[derive(Debug, PartialEq)]
-pub enum Next {
+pub(crate) enum Next {
     /// Send this batch.
     Send {
         /// Number of the batch. The acknowledgement contains it.
@@ -106,7 +106,7 @@ pub enum Next {
 impl Lane {
     /// Creates an idle lane.
     #[must_use]
-    pub fn new(class: Class, config: &TransportConfig) -> Self {
+    pub(crate) fn new(class: Class, config: &TransportConfig) -> Self {
         let window = match class {
             Class::LogAppend => config.append_window,
             _ => Duration::ZERO,
@@ -131,25 +131,25 @@ impl Lane {
 
     /// Returns the queue.
     #[must_use]
-    pub const fn queue(&self) -> &Queue {
+    pub(crate) const fn queue(&self) -> &Queue {
         &self.queue
     }
 
     /// Returns the number of unacknowledged messages and the sum of their payload sizes.
     #[must_use]
-    pub const fn in_flight(&self) -> (usize, usize) {
+    pub(crate) const fn in_flight(&self) -> (usize, usize) {
         (self.flight_messages, self.flight_bytes)
     }
 
     /// Returns whether no stream exists, so that the managing task must be woken to open one for new messages.
     #[must_use]
-    pub const fn is_closed(&self) -> bool {
+    pub(crate) const fn is_closed(&self) -> bool {
         matches!(self.stream, Stream::Closed { .. })
     }
 
     /// Returns whether the writer of the stream has something to do: messages to send, or the stream to end.
     #[must_use]
-    pub fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         match self.stream {
             Stream::Open | Stream::Opening => !self.queue.is_empty(),
             Stream::Ending | Stream::Closed { .. } => true,
@@ -158,17 +158,17 @@ impl Lane {
 
     /// Returns the health of the peer.
     #[must_use]
-    pub const fn health(&self) -> &Health {
+    pub(crate) const fn health(&self) -> &Health {
         &self.health
     }
 
     /// Updates the standing of the peer and returns it.
-    pub fn check(&mut self, now: Instant) -> Standing {
+    pub(crate) fn check(&mut self, now: Instant) -> Standing {
         self.health.check(now)
     }
 
     /// Returns the numbers of dropped messages since the last call, and resets them.
-    pub fn take_drops(&mut self) -> Drops {
+    pub(crate) fn take_drops(&mut self) -> Drops {
         std::mem::take(&mut self.drops)
     }
 
@@ -176,7 +176,7 @@ impl Lane {
     ///
     /// # Errors
     /// Returns [`Full`] and drops the message if the queue is full or the lane is [retired](Self::retire).
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         now: Instant,
         key: Option<u64>,
@@ -197,7 +197,7 @@ impl Lane {
     }
 
     /// Returns the next step. Call this method again after every event, and when the returned waiting time is over.
-    pub fn step(&mut self, now: Instant) -> Step {
+    pub(crate) fn step(&mut self, now: Instant) -> Step {
         self.drops.stale += self.queue.expire(now);
         match self.stream {
             Stream::Closed { until } => match until {
@@ -223,7 +223,7 @@ impl Lane {
     /// Returns what to send next on the stream with this number. The first call marks the stream as open.
     ///
     /// Call this method again after every event, and when the returned waiting time is over.
-    pub fn next(&mut self, now: Instant, stream: u64) -> Next {
+    pub(crate) fn next(&mut self, now: Instant, stream: u64) -> Next {
         match self.stream {
             // The writer of an abandoned stream, which has not noticed yet that a newer stream exists.
             _ if stream != self.streams => return Next::End,
@@ -279,14 +279,14 @@ impl Lane {
     }
 
     /// Sends no more messages on the current stream. Messages in flight can still be acknowledged.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         if matches!(self.stream, Stream::Open | Stream::Opening) {
             self.stream = Stream::Ending;
         }
     }
 
     /// Records that the peer has acknowledged this batch and all earlier ones.
-    pub fn acked(&mut self, now: Instant, sequence: u64) {
+    pub(crate) fn acked(&mut self, now: Instant, sequence: u64) {
         if sequence > self.sequence {
             return;
         }
@@ -306,7 +306,7 @@ impl Lane {
     ///
     /// The peer may or may not have received the messages in flight. The lane does not send them again: a repeated request of the engine is
     /// better than a duplicated message.
-    pub fn lost(&mut self, now: Instant, failure: Failure, random: u64) {
+    pub(crate) fn lost(&mut self, now: Instant, failure: Failure, random: u64) {
         self.drop_in_flight();
         self.health.failed(now, failure);
         self.failures = self.failures.saturating_add(1);
@@ -318,20 +318,20 @@ impl Lane {
     }
 
     /// Records that the stream was ended on purpose, for example to change the transport. This does not affect the health of the peer.
-    pub fn ended(&mut self) {
+    pub(crate) fn ended(&mut self) {
         self.drop_in_flight();
         self.stream = Stream::Closed { until: None };
     }
 
     /// Records an incoming call from the peer. The peer is running, so the next attempt to open a stream may start immediately.
-    pub fn heard(&mut self) {
+    pub(crate) fn heard(&mut self) {
         if let Stream::Closed { until } = &mut self.stream {
             *until = None;
         }
     }
 
     /// Closes the lane, because the peer is no longer a member. Returns the number of queued messages, which are dropped.
-    pub fn retire(&mut self) -> usize {
+    pub(crate) fn retire(&mut self) -> usize {
         self.is_retired = true;
         self.drop_in_flight();
         self.queue.clear()

@@ -1,13 +1,16 @@
 //! Decisions about what is sent, and when. Nothing in this folder reads a clock or a socket: callers pass the time as an argument.
-//! `tests/schedule/simulation.rs` therefore runs lanes through thousands of random scenarios with fixed seeds.
+//! `tests/simulation.rs` therefore runs lanes through thousands of random scenarios with fixed seeds.
 
 mod batch;
 mod heartbeats;
-pub mod lane;
+pub(crate) mod lane;
 mod pace;
-pub mod queue;
-pub mod rate;
+pub(crate) mod queue;
+pub(crate) mod rate;
 
 pub(crate) use batch::{Batch, Batched, Unbatched};
 pub(crate) use heartbeats::{HeartbeatTurn, Heartbeats};
 pub(crate) use pace::Pace;
+
+#[cfg(test)]
+mod tests;

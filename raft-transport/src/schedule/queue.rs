@@ -17,7 +17,7 @@ use crate::config::{MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, QueueLimits};
 /// - A message with a key replaces the queued message with the same key: only the newest heartbeat matters.
 /// - Stale messages are never sent.
 #[derive(Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     limits: QueueLimits,
     stale_after: Duration,
     window: Duration,
@@ -38,12 +38,12 @@ struct Item {
 
 /// Error of a queue that has no room for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Full;
+pub(crate) struct Full;
 
 impl Queue {
     /// Creates an empty queue. An incomplete batch becomes ready `window` after its first message was queued.
     #[must_use]
-    pub fn new(limits: QueueLimits, stale_after: Duration, window: Duration) -> Self {
+    pub(crate) fn new(limits: QueueLimits, stale_after: Duration, window: Duration) -> Self {
         Self {
             limits,
             stale_after,
@@ -57,25 +57,25 @@ impl Queue {
 
     /// Returns the number of queued messages.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.items.len()
     }
 
     /// Returns whether the queue is empty.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Returns the sum of the payload sizes of the queued messages, in bytes.
     #[must_use]
-    pub const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns whether the queue is at most half full.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.items.len() <= self.limits.messages / 2 && self.bytes <= self.limits.bytes / 2
     }
 
@@ -83,7 +83,7 @@ impl Queue {
     ///
     /// # Errors
     /// Returns [`Full`] and drops the message if there is no room.
-    pub fn push(&mut self, now: Instant, message: RaftMessage) -> Result<(), Full> {
+    pub(crate) fn push(&mut self, now: Instant, message: RaftMessage) -> Result<(), Full> {
         self.push_item(Item {
             message,
             key: None,
@@ -95,7 +95,7 @@ impl Queue {
     ///
     /// # Errors
     /// Returns [`Full`] and drops the new message if there is no room. The queued message stays.
-    pub fn push_newest(
+    pub(crate) fn push_newest(
         &mut self,
         now: Instant,
         key: u64,
@@ -124,7 +124,7 @@ impl Queue {
     }
 
     /// Drops stale messages from the front of the queue, up to the first one that is not stale. Returns their number.
-    pub fn expire(&mut self, now: Instant) -> usize {
+    pub(crate) fn expire(&mut self, now: Instant) -> usize {
         let mut expired = 0;
         while self
             .items
@@ -138,7 +138,7 @@ impl Queue {
     }
 
     /// Drops all messages and returns their number.
-    pub fn clear(&mut self) -> usize {
+    pub(crate) fn clear(&mut self) -> usize {
         let dropped = self.items.len();
         self.first += dropped as u64;
         self.items.clear();
@@ -149,7 +149,7 @@ impl Queue {
 
     /// Returns the time at which the next batch may be taken, or `None` if the queue is empty.
     #[must_use]
-    pub fn ready_at(&self) -> Option<Instant> {
+    pub(crate) fn ready_at(&self) -> Option<Instant> {
         let first = self.items.front()?;
         let is_full = self.items.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES;
         Some(if is_full {
@@ -159,15 +159,9 @@ impl Queue {
         })
     }
 
-    /// Returns the time at which the oldest message becomes stale, or `None` if the queue is empty.
-    #[must_use]
-    pub fn stale_at(&self) -> Option<Instant> {
-        Some(self.items.front()?.queued + self.stale_after)
-    }
-
-    /// Takes the next batch of at most [`MAX_BATCH_MESSAGES`] messages and [`MAX_BATCH_BYTES`] bytes. A single larger message forms its own
+    /// Takes the next batch of at most `MAX_BATCH_MESSAGES` messages and [`MAX_BATCH_BYTES`] bytes. A single larger message forms its own
     /// batch. Drops stale messages and returns their number.
-    pub fn take(&mut self, now: Instant) -> (Vec<RaftMessage>, usize) {
+    pub(crate) fn take(&mut self, now: Instant) -> (Vec<RaftMessage>, usize) {
         let mut batch = Vec::with_capacity(self.items.len().min(MAX_BATCH_MESSAGES));
         let (mut bytes, mut stale) = (0, 0);
         while batch.len() < MAX_BATCH_MESSAGES

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// Limit in bytes per second that all users of the value share.
 #[derive(Debug)]
-pub struct Rate {
+pub(crate) struct Rate {
     bytes_per_second: Option<u64>,
     /// Time at which all bytes taken so far are sent.
     free_at: Instant,
@@ -15,7 +15,7 @@ pub struct Rate {
 impl Rate {
     /// Creates a limit. `None` means no limit.
     #[must_use]
-    pub const fn new(bytes_per_second: Option<u64>, now: Instant) -> Self {
+    pub(crate) const fn new(bytes_per_second: Option<u64>, now: Instant) -> Self {
         Self {
             bytes_per_second,
             free_at: now,
@@ -23,7 +23,7 @@ impl Rate {
     }
 
     /// Takes `bytes` and returns how long to wait before sending them. Unused capacity expires, so that no burst can follow an idle time.
-    pub fn take(&mut self, now: Instant, bytes: usize) -> Duration {
+    pub(crate) fn take(&mut self, now: Instant, bytes: usize) -> Duration {
         let Some(rate) = self.bytes_per_second else {
             return Duration::ZERO;
         };

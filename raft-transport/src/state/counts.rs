@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use blixard_rpc::observe::LogLimiter;
+use blixard_rpc::internal::LogLimiter;
 
 use crate::engine::Dropped;
 

@@ -2,7 +2,6 @@
 //! abandoned.
 
 use std::{
-    fs,
     io::{self, Seek as _, SeekFrom, Write as _},
     path::Path,
     sync::{
@@ -22,11 +21,11 @@ use tokio::{
     time::Instant,
 };
 
+use super::snapshot_directory::SnapshotDirectory;
 use crate::{
     config::{SNAPSHOT_CHUNK_BYTES, TransportConfig},
     member::MemberId,
     platform::spawn_blocking,
-    random::random,
     snapshot::{MAX_ID_BYTES, ReceivedSnapshot, TemporaryFile},
 };
 
@@ -67,6 +66,7 @@ impl IncomingSnapshot {
     /// file cannot be created.
     pub(crate) async fn new(
         config: &TransportConfig,
+        directory: &SnapshotDirectory,
         from: MemberId,
         begin: &SnapshotBegin,
     ) -> Result<Self> {
@@ -82,11 +82,10 @@ impl IncomingSnapshot {
                 "the id of a snapshot must have 1 to {MAX_ID_BYTES} bytes"
             )));
         }
-        let directory = config.snapshot.directory.clone();
-        let name = format!("{}{from}-{:016x}{SUFFIX}", prefix(config), random());
-        let path = directory.join(name);
+        let path = directory.new_path(config, from)?;
         let making = spawn_blocking(move || {
-            redb_recovery::create_folder(&directory)
+            path.parent()
+                .map_or(Ok(()), redb_recovery::create_folder)
                 .and_then(|()| TemporaryFile::create(path.clone()))
                 .map_err(|error| cannot("create", &path, &error))
         });
@@ -265,30 +264,6 @@ impl ReceivedData {
         self.last_activity = Instant::now();
     }
 }
-
-/// Deletes files that an earlier run of this member has left in the directory. Skips files that are in use.
-pub(crate) fn clean(config: &TransportConfig) {
-    let prefix = prefix(config);
-    let Ok(entries) = fs::read_dir(&config.snapshot.directory) else {
-        return;
-    };
-    for entry in entries.flatten() {
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name.starts_with(&prefix) && name.ends_with(SUFFIX) {
-            drop(TemporaryFile::open_unused(entry.path()));
-        }
-    }
-}
-
-/// Returns the common prefix of the file names of this member.
-fn prefix(config: &TransportConfig) -> String {
-    // The name of the cluster is hashed because it may contain characters that file names must not contain.
-    let cluster = blake3::hash(config.cluster.as_bytes()).to_hex();
-    format!("upload-{}-{}-", &cluster[..16], config.id)
-}
-
-const SUFFIX: &str = ".part";
 
 /// Number of bytes that are hashed and then written at a time. They fit into the processor's cache, so the write does not fetch them from
 /// memory again.

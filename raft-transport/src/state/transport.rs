@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{Result, Status, call::KeyId, observe::LogLimiter, runner::Mode};
+use blixard_rpc::{Result, Status, call::KeyId, internal::LogLimiter, runner::Mode};
 use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
 use crate::{
@@ -32,6 +32,7 @@ use crate::{
 use super::{
     counts::{ClassCounts, RefusedCounts},
     incoming_snapshot::IncomingSnapshot,
+    snapshot_directory::SnapshotDirectory,
 };
 
 /// State that all handles of a transport share.
@@ -40,10 +41,13 @@ pub(crate) struct TransportState {
     pub(crate) mode: watch::Sender<Mode>,
     pub(crate) common: Arc<Common>,
     pub(crate) refused: RefusedCounts,
+    pub(crate) snapshots: SnapshotDirectory,
     members: RwLock<HashMap<MemberId, Arc<PeerState>>>,
     /// Number of changes to the members. Streams compare it, to look their sender up again only after a change.
     version: AtomicU64,
     sink: Mutex<Option<Weak<dyn EventSink>>>,
+    /// This member as a caller of its own services. It is `Memory` until the member learns its identity.
+    pub(crate) own: Mutex<blixard_rpc::Peer>,
 }
 
 /// State that the transports of several groups have in common.
@@ -118,9 +122,11 @@ impl TransportState {
             mode: watch::Sender::new(config.mode),
             common: Arc::clone(common),
             refused: RefusedCounts::default(),
+            snapshots: SnapshotDirectory::new(&config),
             members: RwLock::default(),
             version: AtomicU64::new(0),
             sink: Mutex::default(),
+            own: Mutex::new(blixard_rpc::Peer::Memory),
             config,
         });
         let mut groups = lock(&common.groups);

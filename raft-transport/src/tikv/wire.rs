@@ -3,7 +3,7 @@
 //! The messages are decoded by blixard-rpc and not by the engine's own protobuf library. That library does not limit the nesting of unknown
 //! groups, so a message from a peer could overflow the stack.
 
-use blixard_rpc::{Message as _, Result, Status, call::Codec, message as rpc_message};
+use blixard_rpc::{Message as _, Result, Status, codec::Codec, message as rpc_message};
 use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{
     ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata,

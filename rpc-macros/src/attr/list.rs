@@ -73,6 +73,19 @@ impl Setting {
         }
     }
 
+    /// Returns the value, which must be a type or a tuple of types. `example` is a valid value for the error message.
+    pub(super) fn types(&self, example: &str, errors: &Errors) -> Option<Vec<syn::Type>> {
+        match self.value.clone().map(syn::parse2) {
+            Some(Ok(syn::Type::Tuple(tuple))) => Some(tuple.elems.into_iter().collect()),
+            Some(Ok(syn::Type::Paren(inner))) => Some(vec![*inner.elem]),
+            Some(Ok(ty)) => Some(vec![ty]),
+            _ => {
+                errors.at(&self.key, format_args!("`{0}` needs a type: write `{0} = {example}`, or several types in parentheses", self.key));
+                None
+            }
+        }
+    }
+
     /// Returns true, and reports an error if the setting has a value.
     pub(super) fn flag(&self, errors: &Errors) -> bool {
         if let Some(value) = &self.value {

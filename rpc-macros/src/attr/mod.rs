@@ -6,7 +6,7 @@ mod plain;
 mod settings;
 mod value;
 
-pub(crate) use plain::{docs, in_cfg_attr, tag};
+pub(crate) use plain::{DIFFERENCES, allows_difference, docs, in_cfg_attr, tag};
 pub(crate) use settings::{
     MethodSettings, VariantSettings, error_settings, method_settings, service_settings,
     variant_settings,

@@ -63,3 +63,11 @@ pub(crate) fn in_cfg_attr(attr: &Attribute) -> Option<Ident> {
             _ => None,
         })
 }
+
+/// Returns whether the attribute allows a difference between the versions of a field or a variant.
+pub(crate) fn allows_difference(attr: &Attribute) -> bool {
+    DIFFERENCES.iter().any(|name| attr.path().is_ident(name))
+}
+
+/// The names of these attributes.
+pub(crate) const DIFFERENCES: [&str; 3] = ["empty_if_missing", "ignorable", "renamed_from"];

@@ -18,7 +18,6 @@ pub(crate) struct ServiceSettings {
     pub(crate) name: Option<String>,
     pub(crate) prefix: Option<Ident>,
     pub(crate) file_descriptor_set: Option<TokenStream>,
-    pub(crate) without_deref: bool,
     pub(crate) serde: bool,
 }
 
@@ -59,8 +58,6 @@ pub(crate) fn service_settings(tokens: TokenStream, errors: &Errors) -> ServiceS
             out.file_descriptor_set = setting.expression("pb::FILE_DESCRIPTOR_SET", errors);
         } else if setting.is("serde") {
             out.serde = setting.flag(errors);
-        } else if setting.is("without_deref") {
-            out.without_deref = setting.flag(errors);
         } else if setting.is("crate") {
             // `Runtime` reads the value.
             setting.expression("facade::rpc", errors);
@@ -141,6 +138,8 @@ pub(crate) struct VariantSettings {
     pub(crate) message: Option<LitStr>,
     /// Key that marks the variant for all other statuses.
     pub(crate) status: Option<Ident>,
+    /// Key and types of the errors that `?` converts into that variant.
+    pub(crate) from: Option<(Ident, Vec<syn::Type>)>,
 }
 
 /// Parses the settings in the `#[rpc(..)]` attributes of a variant of an error.
@@ -159,6 +158,10 @@ pub(crate) fn variant_settings<'a>(
             out.message = setting.text("no account {id}", errors);
         } else if setting.is("status") {
             out.status = setting.flag(errors).then_some(setting.key);
+        } else if setting.is("from") {
+            out.from = setting
+                .types("std::io::Error", errors)
+                .map(|types| (setting.key, types));
         } else {
             setting.unknown("variant setting", VARIANT_KEYS, errors);
         }
@@ -171,7 +174,6 @@ const SERVICE_KEYS: &[&str] = &[
     "name",
     "prefix",
     "file_descriptor_set",
-    "without_deref",
     "serde",
     "crate",
 ];
@@ -195,6 +197,6 @@ const ERROR_KEYS: &[&str] = &["package", "crate"];
 
 const ERROR_EXAMPLE: &str = r#"package = "bank.v1""#;
 
-const VARIANT_KEYS: &[&str] = &["code", "message", "status"];
+const VARIANT_KEYS: &[&str] = &["code", "message", "status", "from"];
 
 const VARIANT_EXAMPLE: &str = r#"code = "NOT_FOUND", message = "no account {id}""#;

@@ -3,7 +3,7 @@
 use proc_macro2::{Delimiter, Group, Punct, Spacing, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::{
-    Attribute, Data, DeriveInput, Field, Fields, Item, Path, Token, Type, parse::Parser as _,
+    Attribute, Data, DeriveInput, Field, Fields, Item, Meta, Path, Token, Type, parse::Parser as _,
     parse_quote, punctuated::Punctuated, spanned::Spanned, visit_mut::VisitMut,
 };
 
@@ -86,12 +86,9 @@ fn recovered(item: TokenStream) -> Option<DeriveInput> {
 
 fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let mut errors = Errors(None);
-    let mut has_serde = derives_serde(&[attributes_above(), input.attrs.clone()].concat());
-    let warnings: TokenStream = fields(&input.data)
-        .into_iter()
-        .filter(|_| has_serde)
-        .filter_map(crate::serde_attributes::unsent)
-        .collect();
+    let attrs = [attributes_above(), input.attrs.clone()].concat();
+    let derives_serialize = derives(&attrs, "Serialize");
+    let mut has_serde = derives_serialize || derives(&attrs, "Deserialize");
     let settings = syn::meta::parser(|setting| {
         if setting.path.is_ident("without_serde") {
             has_serde = true;
@@ -139,17 +136,22 @@ fn expand(arguments: &TokenStream, mut input: DeriveInput) -> TokenStream {
     let is_deprecated = attrs.any(|attr| attr.path().is_ident("deprecated"));
     let allow = is_deprecated.then(|| quote!(#[allow(deprecated)]));
     let serde = (!has_serde).then(|| quote!(::blixard_rpc::set_without_serde_in_message_to_keep_your_own_implementation!(#target);));
+    let serializer = if derives_serialize {
+        Some(quote!(#[message_serialize_derived]))
+    } else {
+        has_serde.then(|| quote!(#[message_serialize_by_hand]))
+    };
     let gated = crate::gated::list(&input);
     let input = with_empty_generics(&input);
     quote! {
         #[derive(::blixard_rpc::Message)]
         #[message_runtime(crate = ::blixard_rpc)]
+        #serializer
         #gated
         #input
         #allow
         const _: () = {
             #serde
-            #warnings
             #(#converters)*
         };
     }
@@ -217,8 +219,8 @@ fn inner(ty: &Type) -> &Type {
     element.unwrap_or(ty)
 }
 
-/// Returns whether the attributes derive a trait of serde.
-fn derives_serde(attrs: &[Attribute]) -> bool {
+/// Returns whether the attributes derive the trait of serde with this name.
+fn derives(attrs: &[Attribute], name: &str) -> bool {
     let derives = unconditional(attrs).filter(|attr| attr.path().is_ident("derive"));
     let mut traits = derives.flat_map(|attr| {
         let traits = attr
@@ -229,9 +231,7 @@ fn derives_serde(attrs: &[Attribute]) -> bool {
     traits.any(|path| {
         let mut names = path.segments.iter().rev().map(|it| it.ident.to_string());
         // Other crates, such as rkyv, have traits with the same names.
-        names
-            .next()
-            .is_some_and(|last| last == "Serialize" || last == "Deserialize")
+        names.next().is_some_and(|last| last == name)
             && names
                 .next()
                 .is_none_or(|module| module.starts_with("serde"))
@@ -244,9 +244,17 @@ struct RefuseSerde<'a>(&'a mut Errors);
 impl VisitMut for RefuseSerde<'_> {
     fn visit_attributes_mut(&mut self, attrs: &mut Vec<Attribute>) {
         for attribute in attrs.extract_if(.., |it| it.path().is_ident("serde")) {
+            let remedy = match &attribute.meta {
+                Meta::List(list) if list.tokens.to_string().starts_with("skip") => {
+                    "to keep a field from other peers, write `#[not_sent]` instead"
+                }
+                _ => {
+                    "remove this attribute, or derive `Serialize` and `Deserialize` to apply it to other formats"
+                }
+            };
             self.0.add_at(
                 attribute,
-                "attributes of serde have no effect on calls: remove this attribute, or derive `Serialize` and `Deserialize` to apply it to other formats",
+                format!("attributes of serde have no effect on calls: {remedy}"),
             );
         }
     }

@@ -20,7 +20,8 @@ pub(super) fn expand(message: &Message) -> TokenStream {
         Kind::Struct(_) | Kind::Oneof { .. } => quote!(__message),
         Kind::Enum { .. } | Kind::Newtype { .. } => quote!(__single),
     };
-    value(message, &quote!(::blixard_rpc::#whole!(#target);))
+    let beside = message.is_beside.then(|| quote!(@beside));
+    value(message, &quote!(::blixard_rpc::#whole!(#beside #target);))
 }
 
 /// Generates the code that makes the type a value in other messages, followed by `more`.
@@ -30,7 +31,12 @@ pub(super) fn value(message: &Message, more: &TokenStream) -> TokenStream {
         Kind::Oneof { variants, unknown } => expand_oneof(message, variants, unknown.as_ref()),
         Kind::Enum { numbers, unknown } => expand_enum(message, numbers, unknown.as_ref()),
         Kind::Newtype { ty, is_list } => {
-            let arguments = message.target.around(&quote!(, #ty, #is_list));
+            let layout = if message.is_packed {
+                quote!(packed)
+            } else {
+                quote!(aligned)
+            };
+            let arguments = message.target.around(&quote!(, #ty, #is_list, #layout));
             quote!(::blixard_rpc::__newtype!(#arguments);)
         }
     };
@@ -91,8 +97,8 @@ fn expand_oneof(
         let oneof = names.find(|name| variants.iter().all(|it| snake(&it.ident) != *name));
         let infos = variants.iter().map(variant_info);
         let unknown = match unknown {
-            Some((_, place)) => quote!(__rpc::Option::Some(#place)),
-            None => quote!(__rpc::Option::None),
+            Some((_, place)) => quote!(::core::option::Option::Some(#place)),
+            None => quote!(::core::option::Option::None),
         };
         quote!(Oneof { name: #oneof, variants: &[#(#infos),*], unknown: #unknown })
     });
@@ -115,7 +121,7 @@ fn expand_oneof(
             const INFO: &'static __rpc::TypeInfo = #info;
             #notes
 
-            fn put_fields(&self, out: &mut __rpc::BytesMut) {
+            fn put_fields(&self, out: &mut __rpc::Output<'_>) {
                 match self {
                     #(#puts)*
                     #put_unknown
@@ -123,29 +129,29 @@ fn expand_oneof(
             }
 
             fn take_fields(input: &mut __rpc::Input<'_>) -> __rpc::Result<Self, __rpc::DecodeError> {
-                match __rpc::proto::take_choice(input)? {
-                    __rpc::Some(value) => __rpc::Result::Ok(value),
-                    __rpc::None => #none,
+                match __rpc::take_choice(input)? {
+                    ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
+                    ::core::option::Option::None => #none,
                 }
             }
 
             #[inline]
             fn merge_fields(&mut self, input: &mut __rpc::Input<'_>) -> __rpc::Result<(), __rpc::DecodeError> {
-                __rpc::proto::merge_choice(self, input)
+                __rpc::merge_choice(self, input)
             }
         }
 
         #choice {
             fn take_variant(
-                old: __rpc::Option<&mut Self>,
-                tag: __rpc::u32,
+                old: ::core::option::Option<&mut Self>,
+                tag: ::core::primitive::u32,
                 wire: __rpc::WireType,
                 input: &mut __rpc::Input<'_>,
-            ) -> __rpc::Result<__rpc::Option<Self>, __rpc::DecodeError> {
+            ) -> __rpc::Result<::core::option::Option<Self>, __rpc::DecodeError> {
                 let field;
                 let taken = match tag {
                     #(#takes)*
-                    _ => return __rpc::proto::unchanged(input.skip(tag, wire)),
+                    _ => return __rpc::unchanged(input.skip(tag, wire)),
                 };
                 taken.map_err(|error| error.within(#type_name, field))
             }
@@ -177,19 +183,19 @@ fn take_variant(variant: &Variant) -> TokenStream {
     let (path, tag) = (variant_path(variant), Literal::u32_unsuffixed(variant.tag));
     let taken = match &variant.payload {
         Payload::Unit => {
-            quote!(<() as __rpc::Value>::take_as_field(wire, input).map(|()| __rpc::Some(#path)))
+            quote!(<() as __rpc::Value>::take_as_field(wire, input).map(|()| ::core::option::Option::Some(#path)))
         }
         Payload::Value { ty, by } => {
             let [take, merge] = ["take_field", "merge_field"].map(|it| trait_function(ty, by, it));
             quote! {
                 match old {
-                    __rpc::Some(#path(f0)) => __rpc::proto::unchanged(#merge(f0, wire, input)),
-                    _ => #take(wire, input).map(|f0| __rpc::Some(#path(f0))),
+                    ::core::option::Option::Some(#path(f0)) => __rpc::unchanged(#merge(f0, wire, input)),
+                    _ => #take(wire, input).map(|f0| ::core::option::Option::Some(#path(f0))),
                 }
             }
         }
         Payload::Fields { .. } => quote! {
-            __rpc::record::take_variant::<#tag, _>(match old { __rpc::Some(#path { .. }) => old, _ => __rpc::None }, wire, input)
+            __rpc::record::take_variant::<#tag, _>(match old { ::core::option::Option::Some(#path { .. }) => old, _ => ::core::option::Option::None }, wire, input)
         },
     };
     let field = snake(&variant.ident);
@@ -221,9 +227,9 @@ fn expand_enum(
     let (kept, other) = match unknown {
         Some((unknown, _)) => (
             quote!(Self::#unknown(number) => *number,),
-            quote!(__rpc::Some(Self::#unknown(number))),
+            quote!(::core::option::Option::Some(Self::#unknown(number))),
         ),
-        None => (quote!(), quote!(__rpc::None)),
+        None => (quote!(), quote!(::core::option::Option::None)),
     };
     let (serial, notes) = (serial(message), notes(message));
     let head = target.implement(quote!(__rpc::Numbered));
@@ -239,9 +245,9 @@ fn expand_enum(
                 }
             }
 
-            fn from_number(number: i32) -> __rpc::Option<Self> {
+            fn from_number(number: i32) -> ::core::option::Option<Self> {
                 match number {
-                    #(#values => __rpc::Some(Self::#variants),)*
+                    #(#values => ::core::option::Option::Some(Self::#variants),)*
                     _ => #other,
                 }
             }

@@ -14,14 +14,16 @@ mod target;
 pub(crate) use attribute::attribute;
 
 use proc_macro2::TokenStream;
-use syn::DeriveInput;
+use syn::{DeriveInput, Variant};
+
+use crate::serde_attributes::{self, Sent, Serializer, has};
 
 /// Expands the derive on `input`, or reports all mistakes.
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     match parse::message(input) {
         Ok(message) => {
             let mut expanded = expand::expand(&message);
-            expanded.extend(crate::serde_attributes::warnings(input));
+            expanded.extend(serde_errors(input));
             expanded
         }
         Err(error) => {
@@ -30,6 +32,27 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
             quote::quote!(#error #stub)
         }
     }
+}
+
+fn serde_errors(input: &DeriveInput) -> TokenStream {
+    // `#[message]` adds these attributes.
+    let serializer = if has(&input.attrs, "message_serialize_derived") {
+        Serializer::Derived
+    } else if has(&input.attrs, "message_serialize_by_hand") {
+        Serializer::ByHand
+    } else if has(&input.attrs, "message_runtime") {
+        Serializer::Generated
+    } else {
+        Serializer::Unseen
+    };
+    let sent = |variant: &Variant| {
+        if has(&variant.attrs, "unknown") {
+            Sent::Never
+        } else {
+            Sent::IfValues(Vec::new())
+        }
+    };
+    serde_attributes::errors(input, serializer, sent)
 }
 
 #[cfg(test)]

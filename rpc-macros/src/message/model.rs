@@ -11,6 +11,8 @@ pub(super) struct Message {
     pub(super) target: Target,
     /// Whether a client writes the fields from borrowed arguments.
     pub(super) is_lent: bool,
+    /// Whether the enum holds the arguments or an item of a stream. It then does not count towards the size of the item.
+    pub(super) is_beside: bool,
     /// Name in protobuf.
     pub(super) proto_name: String,
     pub(super) docs: String,
@@ -20,6 +22,8 @@ pub(super) struct Message {
     pub(super) deprecated: bool,
     /// Whether the type is a struct without braces.
     pub(super) is_unit: bool,
+    /// Whether the fields may be unaligned, so that code must copy them instead of borrowing them.
+    pub(super) is_packed: bool,
     /// Members that `#[cfg]` may have removed: names of fields or variants, and `Variant::field`.
     pub(super) gated: Vec<Path>,
     pub(super) kind: Kind,
@@ -54,6 +58,14 @@ impl Reserved {
     pub(super) fn is_empty(&self) -> bool {
         self.numbers.is_empty() && self.names.is_empty()
     }
+}
+
+/// Differences between versions that a field or a variant allows.
+#[derive(Default)]
+pub(super) struct Allowed {
+    pub(super) may_be_missing: bool,
+    pub(super) may_be_ignored: bool,
+    pub(super) former_names: Vec<Ident>,
 }
 
 /// Kind of a message type.
@@ -91,6 +103,7 @@ pub(super) struct Field {
     pub(super) tag: u32,
     /// Whether the source states the tag.
     pub(super) is_chosen: bool,
+    pub(super) allowed: Allowed,
     pub(super) ty: Type,
     /// Trait that sends the field, below the runtime's module.
     pub(super) by: TokenStream,
@@ -106,6 +119,7 @@ pub(super) struct Variant {
     pub(super) tag: u32,
     /// Whether the source states the tag.
     pub(super) is_chosen: bool,
+    pub(super) allowed: Allowed,
     pub(super) payload: Payload,
     pub(super) deprecated: bool,
 }
@@ -131,6 +145,7 @@ pub(super) struct Number {
     pub(super) number: i32,
     /// Whether the source states the number.
     pub(super) is_chosen: bool,
+    pub(super) allowed: Allowed,
     pub(super) deprecated: bool,
 }
 
@@ -143,7 +158,7 @@ pub(super) fn is_tuple(fields: &[Field]) -> bool {
 
 /// Returns the trait that sends the only value of a variant, unless an attribute names another.
 pub(super) fn present() -> TokenStream {
-    quote::quote!(Sendable<{ __rpc::PRESENT }>)
+    quote::quote!(Sendable<__rpc::Way<{ __rpc::PRESENT }>>)
 }
 
 /// Returns the name in protobuf: the Rust name without `r#`.

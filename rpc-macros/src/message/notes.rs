@@ -1,10 +1,10 @@
-//! Generates the facts about a type's numbers that its comparison with a peer's type needs.
+//! Generates the facts about a type's members that its comparison with a peer's type needs.
 
 use proc_macro2::{Literal, TokenStream};
 use quote::quote;
 use syn::Ident;
 
-use super::model::{Field, Kind, Message, Payload, is_tuple, name, snake};
+use super::model::{Allowed, Field, Kind, Message, Payload, is_tuple, name, snake};
 
 /// Generates the constant `NOTES`, unless the type has none.
 pub(super) fn notes(message: &Message) -> Option<TokenStream> {
@@ -17,7 +17,7 @@ pub(super) fn notes(message: &Message) -> Option<TokenStream> {
         Kind::Oneof { variants, .. } => {
             let members = variants
                 .iter()
-                .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
+                .map(|it| (&it.ident, it.tag as i32, it.is_chosen, &it.allowed));
             notes.add(0, None, members.collect(), name);
             for variant in variants {
                 if let Payload::Fields { fields, .. } = &variant.payload {
@@ -28,7 +28,7 @@ pub(super) fn notes(message: &Message) -> Option<TokenStream> {
         Kind::Enum { numbers, .. } => {
             let members = numbers
                 .iter()
-                .map(|it| (&it.ident, it.number, it.is_chosen));
+                .map(|it| (&it.ident, it.number, it.is_chosen, &it.allowed));
             notes.add(0, None, members.collect(), |it| snake(it).to_uppercase());
         }
         Kind::Newtype { .. } => {}
@@ -47,7 +47,7 @@ impl Notes<'_> {
     fn fields(&mut self, tag: u32, variant: Option<&Ident>, fields: &[Field]) {
         let members = fields
             .iter()
-            .map(|it| (&it.ident, it.tag as i32, it.is_chosen));
+            .map(|it| (&it.ident, it.tag as i32, it.is_chosen, &it.allowed));
         self.add(tag, variant, members.collect(), name);
         let tag = Literal::u32_unsuffixed(tag);
         self.all
@@ -64,13 +64,24 @@ impl Notes<'_> {
         &mut self,
         tag: u32,
         variant: Option<&Ident>,
-        members: Vec<(&Ident, i32, bool)>,
+        members: Vec<(&Ident, i32, bool, &Allowed)>,
         text: fn(&Ident) -> String,
     ) {
         let tag = Literal::u32_unsuffixed(tag);
-        for (_, number, _) in members.iter().filter(|(.., is_chosen)| *is_chosen) {
+        for (_, number, is_chosen, allowed) in &members {
             let number = Literal::i32_unsuffixed(*number);
-            self.all.push(quote!(Chosen(#tag, #number)));
+            let flags = [
+                is_chosen.then(|| quote!(Chosen(#tag, #number))),
+                allowed
+                    .may_be_missing
+                    .then(|| quote!(EmptyIfMissing(#tag, #number))),
+                allowed
+                    .may_be_ignored
+                    .then(|| quote!(Ignorable(#tag, #number))),
+            ];
+            let names = allowed.former_names.iter().map(text);
+            let names = names.map(|it| quote!(RenamedFrom(#tag, #number, #it)));
+            self.all.extend(flags.into_iter().flatten().chain(names));
         }
         for path in &self.message.gated {
             let mut names = path.segments.iter().rev().map(|it| &it.ident);

@@ -7,6 +7,7 @@ use syn::{Ident, Index, spanned::Spanned};
 use super::{
     model::{Field, Message, is_tuple, name},
     paths::{field_function, pattern, slots},
+    serial::former_names,
 };
 
 /// Generates the implementation of `Record` for a struct, or for its variant with the given tag and name.
@@ -15,7 +16,8 @@ pub(super) fn record(
     variant: Option<(u32, &Ident)>,
     fields: &[Field],
 ) -> TokenStream {
-    let is_tuple = is_tuple(fields).then(|| quote! { const IS_TUPLE: __rpc::bool = true; });
+    let is_tuple =
+        is_tuple(fields).then(|| quote! { const IS_TUPLE: ::core::primitive::bool = true; });
     let (fields, unsent): (Vec<_>, Vec<_>) = fields.iter().partition(|it| it.is_sent);
     let (fields, unsent) = (&fields[..], &unsent[..]);
     let (number, path) = match variant {
@@ -25,20 +27,33 @@ pub(super) fn record(
     let (number, type_name) = (Literal::u32_unsuffixed(number), name(&message.ident));
     let names = fields.iter().map(|it| name(&it.ident));
     let tags = fields.iter().copied().map(tag);
+    let may_be_missing = (0..fields.len())
+        .filter(|at| fields[*at].allowed.may_be_missing)
+        .map(Literal::usize_unsuffixed);
+    let former_names = former_names(fields.iter().map(|it| &it.allowed).enumerate());
     let (pattern, slots) = (pattern(&path, fields, unsent), slots(fields));
     let members = || fields.iter().map(|it| &it.member);
     let (emit, merge) = if variant.is_some() {
         let values = || slots.iter().map(|it| quote!(#it));
         // `Some` keeps the pattern refutable if the enum has only one variant.
-        let within = |code| quote!(if let __rpc::Some(#pattern) = __rpc::Some(self) { #code });
+        let within = |code| quote!(if let ::core::option::Option::Some(#pattern) = ::core::option::Option::Some(self) { #code });
         (
             within(emit(fields, values(), false)),
-            within(merge(fields, values())),
+            within(merge(fields, values(), false)),
+        )
+    } else if message.is_packed {
+        (
+            emit(
+                fields,
+                members().map(|member| quote!(&{ self.#member })),
+                false,
+            ),
+            merge(fields, members().map(|member| quote!(self.#member)), true),
         )
     } else {
         (
             emit(fields, members().map(|it| quote!(&self.#it)), false),
-            merge(fields, members().map(|it| quote!(&mut self.#it))),
+            merge(fields, members().map(|it| quote!(&mut self.#it)), false),
         )
     };
     let assemble = assemble(&path, fields, unsent);
@@ -54,6 +69,8 @@ pub(super) fn record(
                 name: #type_name,
                 fields: &[#(#names),*],
                 tags: &[#(#tags),*],
+                may_be_missing: &[#(#may_be_missing),*],
+                former_names: &[#(#former_names),*],
             };
 
             fn emit<__S: __rpc::record::Sink>(&self, __sink: &mut __S) {
@@ -70,7 +87,7 @@ pub(super) fn record(
             #[inline]
             fn merge(
                 &mut self,
-                __tag: __rpc::u32,
+                __tag: ::core::primitive::u32,
                 __wire: __rpc::WireType,
                 __input: &mut __rpc::Input<'_>,
             ) -> __rpc::Result<(), __rpc::DecodeError> {
@@ -97,12 +114,26 @@ fn lend(ident: &Ident, fields: &[&Field]) -> TokenStream {
     }
 }
 
-fn merge(fields: &[&Field], values: impl Iterator<Item = TokenStream>) -> TokenStream {
+/// Generates the arms that merge a field. `values` are mutable references, or the places of a packed struct.
+fn merge(
+    fields: &[&Field],
+    values: impl Iterator<Item = TokenStream>,
+    is_packed: bool,
+) -> TokenStream {
     let tags = fields.iter().copied().map(tag);
-    let merges = fields.iter().map(|it| field_function(it, "merge_field"));
+    let merges = fields.iter().zip(values).map(|(field, value)| {
+        let merge = field_function(field, "merge_field");
+        if is_packed {
+            quote!(
+                ::blixard_rpc::__field!(packed, #value, |__value| #merge(__value, __wire, __input))
+            )
+        } else {
+            quote!(#merge(#value, __wire, __input))
+        }
+    });
     quote! {
         match __tag {
-            #(#tags => return #merges(#values, __wire, __input),)*
+            #(#tags => return #merges,)*
             _ => {}
         }
     }
@@ -145,13 +176,13 @@ fn assemble(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenSt
     let values = values
         .map(|(ident, place)| quote!(#ident: __rpc::record::filled(&mut __slots.#place)))
         .chain(defaults);
-    let none = fields.iter().map(|_| quote!(__rpc::None));
+    let none = fields.iter().map(|_| quote!(::core::option::Option::None));
     // One variable for all slots, because each variable adds a scope and its own code for unwinding.
     let declare = (!fields.is_empty()).then(|| quote!(let mut __slots = (#(#none,)*);));
     quote! {
         #declare
         if __S::HAS_KEYS {
-            while let __rpc::Some(__tag) = __S::key(__source) {
+            while let ::core::option::Option::Some(__tag) = __S::key(__source) {
                 match __tag {
                     #(#tags => #reads(&mut __slots.#places, __source),)*
                     _ => __S::skip(__source),
@@ -159,7 +190,7 @@ fn assemble(path: &TokenStream, fields: &[&Field], unsent: &[&Field]) -> TokenSt
             }
         }
         #(#completes(&mut __slots.#places, __source);)*
-        if let __rpc::Some(__error) = __S::error(__source) {
+        if let ::core::option::Option::Some(__error) = __S::error(__source) {
             return __rpc::Result::Err(__error);
         }
         __rpc::Result::Ok(#path { #(#values),* })

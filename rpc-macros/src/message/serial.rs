@@ -7,7 +7,7 @@ use quote::quote;
 use syn::{Ident, parse_quote};
 
 use super::{
-    model::{Kind, Message, Payload, name, present},
+    model::{Allowed, Kind, Message, Payload, name, present},
     paths::trait_function,
 };
 
@@ -22,7 +22,9 @@ pub(super) fn serial(message: &Message) -> TokenStream {
             if let Some((unknown, place)) = unknown {
                 all.insert(*place, (unknown, 0, &Payload::Unit));
             }
-            of_variants(message, &all)
+            let unknown = unknown.as_ref().map(|(it, _)| quote!(Self::#it));
+            let allowed = Vec::from_iter(variants.iter().map(|it| (&it.ident, &it.allowed)));
+            of_variants(message, &all, &allowed, unknown)
         }
         Kind::Enum { numbers, unknown } => {
             let number = Payload::Value {
@@ -36,15 +38,45 @@ pub(super) fn serial(message: &Message) -> TokenStream {
             if let Some((unknown, place)) = unknown {
                 all.insert(*place, (unknown, 0, &number));
             }
-            of_variants(message, &all)
+            // A name does not tell the number of its variant.
+            let unknown = unknown
+                .as_ref()
+                .map(|(it, _)| quote!(Self::#it(-2_147_483_648)));
+            let allowed = Vec::from_iter(numbers.iter().map(|it| (&it.ident, &it.allowed)));
+            of_variants(message, &all, &allowed, unknown)
         }
         // The runtime has the implementations for structs.
         Kind::Struct(_) | Kind::Newtype { .. } => TokenStream::new(),
     }
 }
 
-/// Generates the code for an enum with these names, tags and payloads.
-fn of_variants(message: &Message, variants: &[(&Ident, u32, &Payload)]) -> TokenStream {
+/// Generates a pair of a name and a position for each former name of these members.
+pub(super) fn former_names<'a>(
+    members: impl Iterator<Item = (usize, &'a Allowed)>,
+) -> Vec<TokenStream> {
+    let pairs = members.flat_map(|(position, it)| {
+        it.former_names
+            .iter()
+            .map(move |former| (name(former), position))
+    });
+    pairs
+        .map(|(former, position)| quote!((#former, #position)))
+        .collect()
+}
+
+/// Generates the code for an enum with these names, tags and payloads. `unknown` is the value for any other name.
+fn of_variants(
+    message: &Message,
+    variants: &[(&Ident, u32, &Payload)],
+    allowed: &[(&Ident, &Allowed)],
+    unknown: Option<TokenStream>,
+) -> TokenStream {
+    let position = |ident| variants.iter().take_while(|it| it.0 != ident).count();
+    let former_names = former_names(allowed.iter().map(|(ident, it)| (position(*ident), *it)));
+    let former_names = (!former_names.is_empty())
+        .then(|| quote!(const FORMER_NAMES: __rpc::serial::FormerNames = &[#(#former_names),*];));
+    let unknown =
+        unknown.map(|it| quote!(fn unknown() -> ::core::option::Option<Self> { ::core::option::Option::Some(#it) }));
     let type_name = name(&message.ident);
     let names: Vec<_> = variants.iter().map(|(ident, ..)| name(ident)).collect();
     let (mut writes, mut reads) = (Vec::new(), Vec::new());
@@ -89,10 +121,13 @@ fn of_variants(message: &Message, variants: &[(&Ident, u32, &Payload)]) -> Token
         }
 
         #variants {
-            const VARIANTS: &'static [&'static __rpc::str] = &[#(#names),*];
+            const VARIANTS: &'static [&'static ::core::primitive::str] = &[#(#names),*];
+
+            #former_names
+            #unknown
 
             #[inline]
-            fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(__position: __rpc::usize, __input: __A) -> __rpc::Result<Self, __A::Error> {
+            fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(__position: ::core::primitive::usize, __input: __A) -> __rpc::Result<Self, __A::Error> {
                 match __position {
                     #(#reads,)*
                     _ => __rpc::serial::unknown_variant(#type_name),

@@ -23,13 +23,13 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
             impl ::core::convert::From<#ident> for __rpc::Status {
                 fn from(error: #ident) -> Self {
                     let #ident::#other_statuses(status) = error;
-                    __rpc::Into::into(status)
+                    ::core::convert::Into::into(status)
                 }
             }
         };
         (
             to_status,
-            quote!(Self::#other_statuses(__rpc::Into::into(status))),
+            quote!(Self::#other_statuses(::core::convert::Into::into(status))),
         )
     } else {
         (
@@ -46,6 +46,13 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
             }
         }
     });
+    let converted = error.converted.iter().map(|ty| quote! {
+        impl ::core::convert::From<#ty> for #ident {
+            fn from(error: #ty) -> Self {
+                <Self as ::core::convert::From<__rpc::Status>>::from(::core::convert::Into::into(error))
+            }
+        }
+});
     // Deprecated variants are still sent.
     let deprecated = error.variants.iter().any(|variant| {
         let mut attrs = variant.attrs.iter();
@@ -58,6 +65,7 @@ pub(super) fn rpc_error(error: &RpcError, gated: Option<&TokenStream>) -> TokenS
             use ::blixard_rpc::codegen as __rpc;
             #conversions
             #from_status
+            #(#converted)*
             #display
         };
     }
@@ -105,8 +113,13 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             ..
         } = variant;
         let data = data(variant, Span::call_site());
-        let local = variant.causes.iter().map(|it| local(ident, variant, &variant.fields[*it]));
-        quote!(#(#local)* #(#cfgs)* #ident::#name #data => (__rpc::Code::#code, #detail::#name #data))
+        let local = variant.causes.iter().map(|at| local(ident, variant, *at));
+        let printed = if variant.printed.iter().all(|at| variant.causes.contains(at)) {
+            quote!(Nothing)
+        } else {
+            quote!(Others)
+        };
+        quote!(#(#local)* #(#cfgs)* #ident::#name #data => (__rpc::Code::#code, __rpc::Printed::#printed, #detail::#name #data))
     });
     let from_detail = variants.iter().map(|variant| {
         let Variant {
@@ -114,7 +127,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
         } = variant;
         let data = data(variant, Span::call_site());
         // A status with another code comes from another enum with the same name.
-        quote!(#(#cfgs)* (__rpc::Code::#code, __rpc::Option::Some(#detail::#name #data)) => Self::#name #data)
+        quote!(#(#cfgs)* (__rpc::Code::#code, ::core::option::Option::Some(#detail::#name #data)) => Self::#name #data)
     });
     let described = variants.iter().map(
         |Variant {
@@ -133,8 +146,8 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             #(#declared),*
         }
         impl __rpc::ErrorMessage for #detail {
-            const TYPE_URL: &'static __rpc::str = #type_url;
-            fn variant(&self) -> (&'static __rpc::str, &'static __rpc::str) {
+            const TYPE_URL: &'static ::core::primitive::str = #type_url;
+            fn variant(&self) -> (&'static ::core::primitive::str, &'static ::core::primitive::str) {
                 match self {
                     #(#described,)*
                 }
@@ -148,7 +161,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             fn from_status(status: __rpc::Status) -> Self {
                 match (status.code(), __rpc::sent_variant::<Self, #detail>(&status)) {
                     #(#from_detail,)*
-                    _ => Self::#other_statuses(__rpc::Into::into(status)),
+                    _ => Self::#other_statuses(::core::convert::Into::into(status)),
                 }
             }
         }
@@ -156,28 +169,40 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
             fn from(error: #ident) -> Self {
                 use __rpc::Otherwise as _;
                 let text = #text;
-                let (code, detail) = match error {
+                let (code, printed, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(__rpc::Into::into(status)),
+                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(::core::convert::Into::into(status)),
                 };
-                __rpc::with_variant(Self::new(code, text), &detail)
+                __rpc::with_variant(printed.status(code, text), &detail)
             }
         }
     }
 }
 
-/// Generates the arms for a cause that cannot be sent. It stays in this process, and the caller receives the code and the text.
-fn local(of: &Ident, variant: &Variant, Field { member, ty, .. }: &Field) -> TokenStream {
+/// Generates the arms for a cause that cannot be sent. It stays in this process, and so does a text that prints it.
+fn local(of: &Ident, variant: &Variant, cause: usize) -> TokenStream {
     let Variant {
         cfgs, ident, code, ..
     } = variant;
+    let Field { member, ty, .. } = &variant.fields[cause];
     let (is_sent, is_status) = (way::is(ty, "VALUE"), way::is(ty, "STATUS"));
-    let inherited = (!variant.has_code).then(|| {
-        quote!(#(#cfgs)* #of::#ident { #member: __cause, .. } if !#is_sent && #is_status => return __rpc::Pick::<#ty>::caused(text, __cause),)
+    let printed = match variant.printed[..] {
+        [] => quote!(__rpc::Printed::Nothing),
+        [only] if only == cause => quote!(__rpc::Printed::Cause),
+        _ => quote!(__rpc::Printed::Others),
+    };
+    // A cause that converts to a status supplies the missing code, or the message for the caller.
+    let converted = (!variant.has_code || variant.printed == [cause]).then(|| {
+        let code = if variant.has_code {
+            quote!(::core::option::Option::Some(__rpc::Code::#code))
+        } else {
+            quote!(::core::option::Option::None)
+        };
+        quote!(#(#cfgs)* #of::#ident { #member: __cause, .. } if !#is_sent && #is_status => return __rpc::TraitProbe::<#ty>::caused(#code, text, #printed, __cause),)
     });
     quote! {
-        #inherited
-        #(#cfgs)* #of::#ident { .. } if !#is_sent => return Self::new(__rpc::Code::#code, text).with_source(error),
+        #converted
+        #(#cfgs)* #of::#ident { .. } if !#is_sent => return #printed.status(__rpc::Code::#code, text).with_source(error),
     }
 }
 
@@ -260,10 +285,10 @@ fn display(error: &RpcError) -> TokenStream {
         impl ::core::error::Error for #ident {
             fn source(
                 &self,
-            ) -> __rpc::Option<&(dyn ::core::error::Error + 'static)> {
+            ) -> ::core::option::Option<&(dyn ::core::error::Error + 'static)> {
                 match self {
                     Self::#other_statuses(status) => { use ::core::error::Error as _; status.source() }
-                    _ => __rpc::Option::None,
+                    _ => ::core::option::Option::None,
                 }
             }
         }

@@ -6,9 +6,13 @@ mod model;
 mod parse;
 
 use proc_macro2::TokenStream;
-use syn::DeriveInput;
+use syn::{DeriveInput, Variant};
 
-use crate::errors::Errors;
+use self::model::RpcError;
+use crate::{
+    errors::Errors,
+    serde_attributes::{self, Sent, Serializer},
+};
 
 /// Expands the derive on `input`, or reports all mistakes.
 pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
@@ -18,9 +22,23 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
         Some(error) if errors.is_empty() => {
             let gated = crate::gated::list_as_written(input);
             let mut expanded = expand::rpc_error(&error, gated.as_ref());
-            expanded.extend(crate::serde_attributes::warnings(input));
+            let sent = |variant: &Variant| sent(&error, variant);
+            expanded.extend(serde_attributes::errors(input, Serializer::Unseen, sent));
             expanded
         }
         _ => errors.with(expand::fallback(input)),
+    }
+}
+
+/// Returns when a variant is sent as a detail. The variant for other statuses is none, and a variant stays local with a cause that cannot be sent.
+fn sent(error: &RpcError, variant: &Variant) -> Sent {
+    match error.variants.iter().find(|own| own.ident == variant.ident) {
+        Some(own) => Sent::IfValues(
+            own.causes
+                .iter()
+                .map(|at| own.fields[*at].ty.clone())
+                .collect(),
+        ),
+        None => Sent::Never,
     }
 }

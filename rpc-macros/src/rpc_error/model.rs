@@ -19,6 +19,8 @@ pub(super) struct RpcError {
     pub(super) other_statuses: Ident,
     /// Whether thiserror implements `From<Status>`, because that variant has `#[from]`.
     pub(super) has_from: bool,
+    /// Errors that convert into that variant, through a status.
+    pub(super) converted: Vec<Type>,
 }
 
 /// Variant of the error enum, which is sent as a variant of the detail.
@@ -36,6 +38,8 @@ pub(super) struct Variant {
     pub(super) fields: Vec<Field>,
     /// Positions of the fields that hold other errors, in a variant of thiserror. They need not be sendable.
     pub(super) causes: Vec<usize>,
+    /// Positions of the causes and of the fields with `#[not_sent]` that the message may print.
+    pub(super) printed: Vec<usize>,
     /// Whether the source states the code.
     pub(super) has_code: bool,
 }

@@ -1,8 +1,9 @@
 //! Parses an error enum into the model. Each mistake is reported once, on the smallest span, with the correct form.
 
-use quote::ToTokens as _;
+use proc_macro2::TokenStream;
+use quote::ToTokens;
 use syn::{
-    Attribute, Data, DataEnum, DeriveInput, Fields, Ident, LitStr, ext::IdentExt,
+    Attribute, Data, DataEnum, DeriveInput, Fields, Ident, Index, LitStr, Member, ext::IdentExt,
     visit_mut::VisitMut,
 };
 
@@ -35,6 +36,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
     let mut variants = Vec::new();
     let mut other_statuses: Option<Ident> = None;
     let mut has_from = false;
+    let mut converted = Vec::new();
     let is_marked = |it: &syn::Variant| {
         attr::variant_settings(of_name(&it.attrs, "rpc"), &Errors::default())
             .status
@@ -54,6 +56,11 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
                 );
             }
         }
+        match (settings.from.take(), &settings.status) {
+(Some((_, types)), Some(_)) => converted = types,
+(Some((key, _)), None) => errors.at(key, "`from` belongs to the variant that holds all other statuses: write `#[rpc(status, from = ..)]` there"),
+(None, _) => {}
+}
         match &settings.status {
             None => {
                 let mut variant = variant.clone();
@@ -83,6 +90,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
         ident: input.ident.clone(),
         attrs: ["doc", "reserved"]
             .iter()
+            .chain(&attr::DIFFERENCES)
             .flat_map(|name| of_name(&input.attrs, name))
             .cloned()
             .collect(),
@@ -95,6 +103,7 @@ pub(super) fn rpc_error(input: &DeriveInput, errors: &Errors) -> Option<RpcError
         variants,
         other_statuses: other_statuses?,
         has_from,
+        converted,
     })
 }
 
@@ -139,6 +148,37 @@ fn causes(variant: &syn::Variant) -> Vec<usize> {
     causes.map(|it| it.0).collect()
 }
 
+/// Returns whether the message of a variant may print a field. `format` is a format string with its arguments, or another setting of
+/// thiserror, such as `transparent`, which may print anything.
+fn prints(format: TokenStream, member: &Member) -> bool {
+    let mut tokens = format.into_iter();
+    let Some(Ok(text)) = tokens
+        .next()
+        .map(|first| syn::parse2::<LitStr>(first.into()))
+    else {
+        return true;
+    };
+    let names = match member {
+        Member::Named(name) => vec![name.unraw().to_string()],
+        Member::Unnamed(Index { index: 0, .. }) => ["0", "_0", "value"].map(String::from).into(),
+        Member::Unnamed(Index { index, .. }) => ["", "_", "value"]
+            .map(|prefix| format!("{prefix}{index}"))
+            .into(),
+    };
+    let (text, arguments) = (
+        text.value().replace("{{", ""),
+        TokenStream::from_iter(tokens).to_string(),
+    );
+    let placeholders = text
+        .split('{')
+        .skip(1)
+        .filter_map(|rest| rest.split([':', '}']).next());
+    placeholders
+        .chain([&*arguments])
+        .flat_map(|code| code.split(|letter: char| !letter.is_alphanumeric() && letter != '_'))
+        .any(|word| word == "self" || names.iter().any(|name| name == word))
+}
+
 /// Returns whether a name in the type of the field ends with `Error`.
 fn names_error(field: &syn::Field) -> bool {
     let text = field.ty.to_token_stream().to_string();
@@ -174,6 +214,7 @@ fn carried(attrs: &[Attribute]) -> Vec<Attribute> {
             ]
             .iter()
             .any(|name| attr.path().is_ident(name))
+                || attr::allows_difference(attr)
         })
         .cloned()
         .collect()
@@ -212,14 +253,22 @@ fn detail_variant(variant: &syn::Variant, settings: VariantSettings, errors: &Er
             .for_each(|it| it.attrs.push(way::attribute(&way)));
     }
     let of_thiserror = || {
-        let list = of_name(&variant.attrs, "error")
-            .next()?
-            .meta
-            .require_list()
-            .ok()?;
-        syn::parse2(list.tokens.clone().into_iter().next()?.into()).ok()
+        let list = of_name(&variant.attrs, "error").next()?.meta.require_list();
+        Some(list.ok()?.tokens.clone())
     };
-    let text = settings.message.clone().or_else(of_thiserror);
+    let format = settings
+        .message
+        .as_ref()
+        .map(ToTokens::to_token_stream)
+        .or_else(of_thiserror);
+    let is_printed = |at: &usize| {
+        let Field { attrs, member, .. } = &fields[*at];
+        (causes.contains(at) || has(attrs, "not_sent"))
+            && format.clone().is_some_and(|format| prints(format, member))
+    };
+    let printed = (0..fields.len()).filter(is_printed).collect();
+    let text =
+        format.and_then(|format| syn::parse2::<LitStr>(format.into_iter().next()?.into()).ok());
     Variant {
         text: text.map(|it| it.value()).unwrap_or_default(),
         ident: variant.ident.clone(),
@@ -232,6 +281,7 @@ fn detail_variant(variant: &syn::Variant, settings: VariantSettings, errors: &Er
         message: settings.message,
         fields,
         causes,
+        printed,
     }
 }
 
@@ -259,6 +309,16 @@ fn check_status_variant(variant: &syn::Variant, settings: &VariantSettings, erro
     }
     if let Some(message) = &settings.message {
         errors.at(message, beside);
+    }
+    for attr in variant
+        .attrs
+        .iter()
+        .filter(|it| attr::allows_difference(it))
+    {
+        errors.at(
+            attr,
+            "this variant is not sent as a detail: remove this attribute",
+        );
     }
     for attr in of_name(&variant.attrs, "tag") {
         errors.at(attr, "this variant is not sent as a detail: remove the tag");
@@ -308,6 +368,27 @@ pub(super) fn with_named_value(message: &LitStr) -> LitStr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn printed_fields_are_found() {
+        for (format, member, expected) in [
+            ("transparent", "0", true),
+            ("fmt = show", "source", true),
+            (r#""db: {0:?}""#, "0", true),
+            (r#""db: {}", .1.url"#, "1", true),
+            (r#""db: {}", self.describe()"#, "source", true),
+            (r#""db: {{{source}}}""#, "source", true),
+            (r#""no source for {{source}} {name:0}""#, "source", false),
+            (r#""no row {1:0}, {}", .1"#, "0", false),
+        ] {
+            let member = syn::parse_str(member).unwrap();
+            assert_eq!(
+                prints(format.parse().unwrap(), &member),
+                expected,
+                "{format}"
+            );
+        }
+    }
 
     #[test]
     fn the_value_of_a_message_is_named() {

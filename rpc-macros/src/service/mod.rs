@@ -10,7 +10,7 @@ use proc_macro2::{Span, TokenStream};
 
 use crate::{
     errors::Errors,
-    source::{attributes_above, unconditional},
+    source::{attributes_above, suffix, unconditional},
 };
 
 /// Expands `#[iroh_service(settings)]` on `item`.
@@ -30,7 +30,8 @@ pub(crate) fn attribute(settings: TokenStream, item: TokenStream) -> TokenStream
         }
         return errors.with(item);
     };
-    let service = parse::service(&input, settings, &errors);
+    let suffix = suffix(&format!("{settings} {item}"));
+    let service = parse::service(&input, settings, suffix, &errors);
     check::service(&service, &errors);
     if errors.is_empty() {
         expand::service(&service)

@@ -16,12 +16,12 @@ pub(crate) struct Service {
     pub(crate) ident: Ident,
     /// Beginning of the names of generated types.
     pub(crate) prefix: Ident,
+    /// End of the name of the marker's module. A name from a macro cannot hide that of a glob import, such as `use super::*`, in another import.
+    pub(crate) suffix: String,
     /// Name with the package: `demo.v1.Greeter`.
     pub(crate) full_name: String,
     /// Expression for the descriptor set of an existing `.proto` file.
     pub(crate) file_descriptor_set: Option<TokenStream>,
-    /// Whether the client leaves `Deref` to the program.
-    pub(crate) without_deref: bool,
     /// Whether types that are not values are sent with serde.
     pub(crate) serde: bool,
     pub(crate) methods: Vec<Method>,
@@ -113,7 +113,11 @@ impl Service {
     }
 
     pub(crate) fn marker(&self) -> TokenStream {
-        marker(&self.prefix)
+        let (prefix, span) = (self.prefix.unraw(), Span::call_site());
+        // No other generated name begins with `__of_`, so the module is distinct for every trait name.
+        let module = format_ident!("__of_{prefix}{}", self.suffix, span = span);
+        let name = format_ident!("{prefix}Service", span = span);
+        quote!(#module::#name)
     }
 
     /// Returns whether the trait has `#[deprecated]`.
@@ -216,14 +220,6 @@ pub(crate) fn client(service: &Ident) -> Ident {
 /// Returns the name of the server: `GreeterServer`.
 pub(crate) fn server(service: &Ident) -> Ident {
     format_ident!("{}Server", service.unraw(), span = service.span())
-}
-
-/// Returns the path of the type that represents the service: `__of_Greeter::GreeterService`.
-/// No other generated name begins with `__of_`, so the module is distinct for every trait name.
-pub(crate) fn marker(service: &Ident) -> TokenStream {
-    let module = format_ident!("__of_{}", service.unraw(), span = Span::call_site());
-    let name = format_ident!("{}Service", service.unraw(), span = Span::call_site());
-    quote!(#module::#name)
 }
 
 /// Returns the default name of a method on the wire: `say_hello` becomes `SayHello`.

@@ -1,9 +1,9 @@
 //! Compares the values of enums, their numbers and their names.
 
-use blixard_rpc::proto::outline::Counterpart;
+use blixard_rpc::internal::outline::Counterpart;
 use prost_types::{EnumDescriptorProto, EnumValueDescriptorProto};
 
-use super::{breaks::Whom, sides::Sides};
+use super::{breaks::Whom, gaps, sides::Sides};
 
 /// Compares enums with the same name. If the type of a field changed from one enum to another, `field` compares these enums.
 pub(super) fn enums(sides: &mut Sides<'_>) {
@@ -44,6 +44,7 @@ pub(super) fn pair(
     for was in &old.value {
         value(sides, old_name, was, new);
     }
+    gaps::values(sides, (old_name, old), (new_name, new));
     for range in &old.reserved_range {
         let holds = |number: i32| {
             new.reserved_range

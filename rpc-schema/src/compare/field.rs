@@ -1,6 +1,6 @@
 //! Compares the type, the cardinality and the JSON name of a field. The rules for the first two are those by which servers refuse calls.
 
-use blixard_rpc::proto::outline::{self, Change, FieldKind, ValueKind};
+use blixard_rpc::internal::outline::{self, Change, FieldKind, ValueKind};
 use prost_types::{
     FieldDescriptorProto,
     field_descriptor_proto::{Label, Type},
@@ -204,7 +204,7 @@ fn labels(
                 )
             };
             let effect = format!(
-                "{effect}; servers of blixard-rpc refuse such calls unless the field has `#[tag]`"
+                "{effect}; servers of blixard-rpc refuse such calls unless the field has `#[empty_if_missing]`"
             );
             sides.report(whom(change), place, now, effect);
         }

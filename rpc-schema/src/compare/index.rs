@@ -7,12 +7,15 @@ use prost_types::{
     FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto,
 };
 
+use super::declared::{Declared, is_from_rust, join};
+
 /// Declarations of a descriptor set by full name.
 #[derive(Debug, Default)]
 pub(super) struct Index<'a> {
     pub(super) services: BTreeMap<String, Entry<'a, ServiceDescriptorProto>>,
     pub(super) messages: BTreeMap<String, Entry<'a, DescriptorProto>>,
     pub(super) enums: BTreeMap<String, Entry<'a, EnumDescriptorProto>>,
+    pub(super) declared: Declared,
 }
 
 /// Declaration and the file that contains it.
@@ -26,7 +29,10 @@ pub(super) struct Entry<'a, T> {
 
 impl<'a> Index<'a> {
     pub(super) fn new(set: &'a FileDescriptorSet, own: impl Fn(&str) -> bool) -> Self {
-        let mut index = Self::default();
+        let mut index = Self {
+            declared: Declared::new(set),
+            ..Self::default()
+        };
         for file in &set.file {
             let package = file.package();
             let own = own(file.name());
@@ -89,7 +95,22 @@ impl<'a> Index<'a> {
     /// Returns the messages and enums that requests and responses contain, directly or indirectly.
     pub(super) fn used(&self) -> BTreeSet<String> {
         let methods = self.services.values().flat_map(|it| &it.is.method);
-        self.used_by(methods)
+        self.used_by(methods.flat_map(roots))
+    }
+
+    /// Returns whether a request contains this message.
+    pub(super) fn is_in_request(&self, name: &str) -> bool {
+        let methods = self.services.values().flat_map(|it| &it.is.method);
+        self.used_by(methods.map(MethodDescriptorProto::input_type))
+            .contains(name)
+    }
+
+    /// Returns whether the descriptor of this message or enum comes directly from a Rust type.
+    pub(super) fn is_from_rust(&self, name: &str) -> bool {
+        let message = self.messages.get(name).map(|it| it.file);
+        message
+            .or_else(|| Some(self.enums.get(name)?.file))
+            .is_some_and(is_from_rust)
     }
 
     /// Returns the full names of the methods whose requests or responses contain this message or enum.
@@ -99,21 +120,14 @@ impl<'a> Index<'a> {
             .iter()
             .flat_map(|(service, it)| it.is.method.iter().map(move |method| (service, method)));
         methods
-            .filter(|(_, method)| self.used_by([*method]).contains(name))
+            .filter(|(_, method)| self.used_by(roots(method)).contains(name))
             .map(|(service, method)| format!("{service}.{}", method.name()))
             .collect()
     }
 
-    fn used_by<'m>(
-        &'m self,
-        methods: impl IntoIterator<Item = &'m MethodDescriptorProto>,
-    ) -> BTreeSet<String> {
+    fn used_by<'m>(&'m self, roots: impl IntoIterator<Item = &'m str>) -> BTreeSet<String> {
         let mut used = BTreeSet::new();
-        let mut open: Vec<&str> = methods
-            .into_iter()
-            .flat_map(|method| [method.input_type(), method.output_type()])
-            .map(plain)
-            .collect();
+        let mut open: Vec<&str> = roots.into_iter().map(plain).collect();
         while let Some(name) = open.pop() {
             if !used.insert(name.to_owned()) {
                 continue;
@@ -136,10 +150,6 @@ pub(super) fn plain(name: &str) -> &str {
     name.trim_start_matches('.')
 }
 
-fn join(scope: &str, name: &str) -> String {
-    if scope.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{scope}.{name}")
-    }
+fn roots(method: &MethodDescriptorProto) -> [&str; 2] {
+    [method.input_type(), method.output_type()]
 }

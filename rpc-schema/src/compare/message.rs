@@ -2,10 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use blixard_rpc::proto::outline::Counterpart;
+use blixard_rpc::internal::outline::Counterpart;
 use prost_types::{DescriptorProto, FieldDescriptorProto, descriptor_proto::ReservedRange};
 
-use super::{breaks::Whom, field, index::is_map_entry, sides::Sides, standard};
+use super::{
+    breaks::Whom,
+    field,
+    gaps::{self, place},
+    index::is_map_entry,
+    sides::Sides,
+    standard,
+};
 
 /// Compares messages with the same name. If a field or method changed from one message to another, `field` compares these messages.
 pub(super) fn messages(sides: &mut Sides<'_>) {
@@ -49,18 +56,19 @@ pub(super) fn pair(
     }
     standard::compare(sides, old_name, old, new);
     for was in &old.field {
-        field_of(sides, old_name, was, new);
+        field_of(sides, (old_name, old), was, (new_name, new));
     }
+    gaps::fields(sides, (old_name, old), (new_name, new));
     oneofs(sides, old_name, old, new);
     reserved(sides, old_name, old, new);
 }
 
-/// Returns the full name and the number of a field.
-fn place(message: &str, field: &FieldDescriptorProto) -> String {
-    format!("{message}.{} (field {})", field.name(), field.number())
-}
-
-fn field_of(sides: &mut Sides<'_>, name: &str, was: &FieldDescriptorProto, new: &DescriptorProto) {
+fn field_of(
+    sides: &mut Sides<'_>,
+    (name, old): (&str, &DescriptorProto),
+    was: &FieldDescriptorProto,
+    (new_name, new): (&str, &DescriptorProto),
+) {
     let place = place(name, was);
     let numbered = new.field.iter().find(|is| is.number() == was.number());
     match Counterpart::of(was, &new.field, |it| (it.name(), it.number())) {
@@ -99,6 +107,7 @@ fn field_of(sides: &mut Sides<'_>, name: &str, was: &FieldDescriptorProto, new: 
                     format!("use another number for `{}`, and {}", is.name(), reserve(was)),
                 );
             } else {
+                gaps::renamed_field(sides, (name, old, was), (new_name, new, is));
                 sides.report(
                     Whom::Text,
                     &place,

@@ -3,9 +3,8 @@
 use std::{hint::black_box, time::Duration};
 
 use blixard_rpc::{
-    Metadata,
+    Metadata, Priority,
     codec::Codec,
-    method::Priority,
     wire::{
         FrameType, Header, MethodRef, RequestHead, RequestId, ResponseHead, limits::HEADER_BYTES,
         put_call, split_call,

@@ -13,10 +13,11 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use blixard_rpc::{
     Channel, Memory, Result, Router, Streaming, iroh_service,
-    link::{CallCount, Connection, Limits, LivenessConfig, Peaks, Services, serve},
+    link::{Connection, Peaks, Services, serve},
     middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
     observe::Metrics,
     runner::{Carry, Gate, Migration, MigrationStrategy, Transport},
+    transport::iroh::{Limits, LivenessConfig},
 };
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -74,14 +75,12 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
         let services = Services::new(router.services());
         let (here, there) = pipe::pair();
         tokio::spawn(async move {
-            let (limits, calls) = (Limits::default(), Arc::new(CallCount::new(usize::MAX)));
             let peaks = Peaks::default();
             serve(
                 there,
                 Arc::new(router),
                 services,
-                limits,
-                calls,
+                Limits::default(),
                 &peaks,
                 stop,
             )

@@ -8,7 +8,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    call::Peer,
+    Peer,
     link::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode},
 };
 use bytes::Bytes;

@@ -1,20 +1,24 @@
-//! Limits on connections, calls and memory. The servers of both transports use one [`Admission`].
+//! Limits on connections, calls and memory. A server describes them as [`ServerLimits`], and its [`Admission`] applies them.
 
 mod accounts;
+mod call_limiter;
+mod caller;
 mod fair_semaphore;
 mod group;
+mod limits;
+mod memory;
 mod pending;
-mod places;
 mod quota;
 mod server;
 
 pub(crate) use self::{
-    accounts::{Accounts, Full, Quotas, Rank},
+    call_limiter::{CallLimiter, LimiterPermit},
+    caller::{CallPermit, Caller, Rank, Rules},
     fair_semaphore::{FairSemaphore, Permit},
     group::ClientGroup,
+    limits::{MinReserves, ServerLimits, Setting},
+    memory::InboundMemory,
     pending::{PendingConnection, PendingConnections},
-    places::{Place, Places},
-    quota::{Account, Charge, Exceeded, Quota},
-    server::{Admission, Open},
+    quota::{Exceeded, Held},
+    server::{Admission, Full, Gauge, Open, Refusal},
 };
-pub use server::MAX_UNKNOWN_CONNECTIONS;

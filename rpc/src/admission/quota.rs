@@ -10,29 +10,24 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use bytes::Bytes;
-
 use crate::call::Standing;
 
 /// A limit that the peers of a server share, for example on its calls or on a part of its memory.
 #[derive(Debug)]
 pub(crate) struct Quota {
-    pub(super) limit: usize,
+    limit: usize,
     /// Size of each of the two reserves.
     reserve: usize,
     critical: OnceLock<Arc<Self>>,
     used: AtomicUsize,
 }
 
-/// Fraction of the limit that each reserve adds.
-const RESERVE: usize = 8;
-
 impl Quota {
     /// Creates a quota. Each of the two reserves is an eighth of the limit, and at least `min_reserve`.
     pub(crate) fn new(limit: usize, min_reserve: usize) -> Arc<Self> {
         Arc::new(Self {
             limit,
-            reserve: (limit / RESERVE).max(min_reserve),
+            reserve: Standing::reserve(limit, min_reserve),
             critical: OnceLock::new(),
             used: AtomicUsize::new(0),
         })
@@ -67,12 +62,7 @@ impl Quota {
 
     /// Returns up to which total use the quota is available to peers of this standing.
     const fn limit_of(&self, standing: Option<Standing>) -> usize {
-        match standing {
-            Some(Standing::Unknown | Standing::Guest) => self.limit.div_ceil(2),
-            None | Some(Standing::Member) => self.limit,
-            Some(Standing::Operator) => self.limit.saturating_add(self.reserve),
-            Some(Standing::Node) => self.limit.saturating_add(self.reserve.saturating_mul(2)),
-        }
+        Standing::ceiling(standing, self.limit, self.reserve)
     }
 }
 
@@ -126,11 +116,6 @@ impl Account {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Returns the limit of the quota.
-    pub(crate) fn limit(&self) -> usize {
-        self.quota.limit
-    }
-
     pub(crate) const fn standing(&self) -> Option<Standing> {
         self.standing
     }
@@ -144,12 +129,12 @@ impl Account {
 
 /// An amount of a quota that can change, and that is returned when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct Held {
     account: Arc<Account>,
     amount: usize,
 }
 
-impl Charge {
+impl Held {
     pub(crate) const fn new(account: Arc<Account>) -> Self {
         Self { account, amount: 0 }
     }
@@ -168,32 +153,9 @@ impl Charge {
         self.amount = amount;
         Ok(())
     }
-
-    /// Moves the charge to a message, which then counts until its last clone is dropped.
-    ///
-    /// A forwarded message waits in the queue of another connection, where no handler limits it.
-    ///
-    /// # Errors
-    /// Returns the limit if the quota has no room for the whole message.
-    pub(crate) fn move_to(&mut self, message: Bytes) -> Result<Bytes, Exceeded> {
-        struct Charged {
-            message: Bytes,
-            _charge: Charge,
-        }
-
-        impl AsRef<[u8]> for Charged {
-            fn as_ref(&self) -> &[u8] {
-                &self.message
-            }
-        }
-
-        self.set(message.len())?;
-        let _charge = std::mem::replace(self, Self::new(Arc::clone(&self.account)));
-        Ok(Bytes::from_owner(Charged { message, _charge }))
-    }
 }
 
-impl Drop for Charge {
+impl Drop for Held {
     fn drop(&mut self) {
         self.account.give_back(self.amount);
     }
@@ -243,7 +205,7 @@ mod tests {
     #[test]
     fn an_unchanged_charge_needs_no_room() {
         let quota = Quota::new(8, 1);
-        let mut charge = Charge::new(Arc::new(quota.account(Some(Standing::Member))));
+        let mut charge = Held::new(Arc::new(quota.account(Some(Standing::Member))));
         assert_eq!(charge.set(1), Ok(()));
         let nodes: Vec<_> = (0..5)
             .map(|_| quota.account(Some(Standing::Node)))
@@ -256,8 +218,8 @@ mod tests {
     fn charges_change_and_are_returned() {
         let quota = Quota::new(10, 1);
         let account = Arc::new(quota.account(None));
-        let mut one = Charge::new(Arc::clone(&account));
-        let mut two = Charge::new(account);
+        let mut one = Held::new(Arc::clone(&account));
+        let mut two = Held::new(account);
         assert_eq!(one.set(6), Ok(()));
         assert_eq!(two.set(5), Err(Exceeded(10)));
         assert_eq!(two.set(4), Ok(()));

@@ -3,57 +3,207 @@
 use std::{
     collections::HashMap,
     pin::pin,
-    sync::{Arc, Mutex, Weak, atomic::Ordering},
-    time::Duration,
+    sync::{Arc, Mutex, Weak, atomic::Ordering::Relaxed},
 };
 
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
 
 use super::{
-    accounts::{Accounts, Full, Quotas},
+    accounts::{Accounts, Quotas},
+    caller::{Caller, Rules},
     fair_semaphore::{FairSemaphore, Permit},
     group::ClientGroup,
+    limits::{ServerLimits, Setting},
+    memory::InboundMemory,
 };
 use crate::{
-    call::{Shutdown, Standing},
+    call::{Peer, Shutdown, Standing, Total},
     platform::{Instant, lock, timeout},
 };
 
 /// The limits and the shutdown of a server, on any transport.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    pub(crate) quotas: Quotas,
-    pub(crate) places: Arc<FairSemaphore>,
-    pub(crate) unknown_places: Arc<FairSemaphore>,
+    quotas: Arc<Quotas>,
+    memory: Arc<InboundMemory>,
+    places: Arc<FairSemaphore>,
+    unknown_places: Arc<FairSemaphore>,
     known: Mutex<HashMap<ClientGroup, Weak<Accounts>>>,
     drain: watch::Sender<Option<Instant>>,
     open: watch::Sender<usize>,
 }
 
+/// The refusal of a connection.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) full: Full,
+    /// Names the setting and its value.
+    pub(crate) reason: String,
+}
+
+/// The limit that refuses a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Full {
+    Peer,
+    Server,
+    /// The server has room, but not for this client or its standing.
+    Share,
+    /// The places for clients that may not call any method.
+    Unknown,
+}
+
+/// The name of a limit, its use and its value.
+pub(crate) type Gauge = (&'static str, (usize, usize));
+
 impl Admission {
-    pub(crate) fn new(quotas: Quotas) -> Self {
+    pub(crate) fn new(limits: ServerLimits, memory: Arc<InboundMemory>) -> Self {
         Self {
-            places: FairSemaphore::new(quotas.connections.limit),
+            quotas: Quotas::new(limits),
+            memory,
+            places: FairSemaphore::new(limits.connections.max),
             unknown_places: FairSemaphore::new(usize::MAX),
-            quotas,
             known: Mutex::default(),
             drain: watch::Sender::new(None),
             open: watch::Sender::new(0),
         }
     }
 
-    /// Returns the accounts of a client that may have `max_calls` calls in flight. If its roles have
-    /// changed, connections from now on get new accounts.
-    pub(crate) fn accounts(
+    pub(crate) fn limits(&self) -> &ServerLimits {
+        &self.quotas.limits
+    }
+
+    /// Changes the limits before the first connection.
+    pub(crate) fn change_limits(&mut self, change: impl FnOnce(&mut ServerLimits)) {
+        let mut limits = *self.limits();
+        change(&mut limits);
+        self.quotas = Quotas::new(limits);
+        self.places = FairSemaphore::new(limits.connections.max);
+    }
+
+    /// Returns the client of a new connection, or of one request that another HTTP server has received.
+    pub(crate) fn caller(
         &self,
         group: ClientGroup,
-        standing: Option<Standing>,
-        max_calls: usize,
-    ) -> Arc<Accounts> {
+        peer: Peer,
+        rules: Option<Arc<dyn Rules>>,
+    ) -> Arc<Caller> {
+        let standing = rules.as_ref().and_then(|rules| rules.standing(&peer));
+        Arc::new(Caller {
+            accounts: self.accounts(group, standing),
+            memory: self.memory.allowance(&peer, standing, true),
+            rules: rules.as_ref().map(Arc::downgrade),
+            peer,
+        })
+    }
+
+    /// Admits a connection of a group. The end of another connection may not have been noticed yet, so this waits as long as the group
+    /// receives places.
+    ///
+    /// # Errors
+    /// Returns the limit that has no room.
+    pub(crate) async fn admit_connection(
+        &self,
+        group: &ClientGroup,
+        caller: &Caller,
+    ) -> Result<Permit, Refusal> {
+        let (accounts, limits) = (&caller.accounts, self.limits());
+        if accounts.standing == Some(Standing::Unknown) {
+            let all = match group {
+                ClientGroup::OtherProtocol(_) => ClientGroup::OtherProtocol(None),
+                _ => ClientGroup::Unknown,
+            };
+            let place = self
+                .unknown_places
+                .acquire(all, MAX_UNKNOWN_CONNECTIONS, None);
+            return place
+                .now_or_never()
+                .ok_or_else(|| self.refusal(group, Full::Unknown));
+        }
+        let max = limits.connections_of(group).max;
+        let account = Some(Arc::clone(&accounts.connections));
+        let mut place = pin!(self.places.acquire(group.clone(), max, account));
+        let (mut found, mut granted) = (place.as_mut().now_or_never(), None);
+        while found.is_none() && granted.replace(self.places.granted(group)) != granted {
+            accounts.is_crowded.store(true, Relaxed);
+            accounts.on_crowded.notify_waiters();
+            found = timeout(limits.connection_wait, &mut place).await.ok();
+        }
+        accounts.is_crowded.store(found.is_none(), Relaxed);
+        found.ok_or_else(|| self.crowded(group))
+    }
+
+    /// Returns the refusal of a connection that has waited for a place in vain.
+    pub(crate) fn crowded(&self, group: &ClientGroup) -> Refusal {
+        let full = if self.places.taken(group) >= self.limits().connections_of(group).max {
+            Full::Peer
+        } else if self.is_full() {
+            Full::Server
+        } else {
+            Full::Share
+        };
+        self.refusal(group, full)
+    }
+
+    /// Returns whether all connections are taken, apart from the reserves.
+    pub(crate) fn is_full(&self) -> bool {
+        self.places.is_full()
+    }
+
+    /// Returns the use of all limits. The transport counts its handshakes, and the calls of its busiest connection.
+    pub(crate) fn gauges(&self, handshakes: Vec<Gauge>, most_calls: usize) -> Vec<Gauge> {
+        let (quotas, limits) = (&self.quotas, self.limits());
+        let gauge = |Setting { name, max }, used| (name, (used, max));
+        let mut gauges = vec![gauge(limits.connections, self.places.gauge().0)];
+        if let Some(per_address) = limits.connections_per_address {
+            let most = self
+                .places
+                .most(|group| matches!(group, ClientGroup::Address(_)));
+            gauges.push(gauge(per_address, most));
+        }
+        let most = self
+            .places
+            .most(|group| matches!(group, ClientGroup::Identity(_)));
+        gauges.push(gauge(limits.connections_per_identity, most));
+        let unknown = Setting::new(limits.unknown_connections, MAX_UNKNOWN_CONNECTIONS);
+        gauges.push(gauge(unknown, self.unknown_places.gauge().0));
+        gauges.extend(handshakes);
+        gauges.push((limits.calls.name, quotas.calls.gauge()));
+        if let Some(per_identity) = limits.calls_per_identity {
+            gauges.push(gauge(per_identity, self.most_calls()));
+        }
+        gauges.extend([
+            gauge(limits.calls_per_connection, most_calls),
+            (Total::SETTING, self.memory.total.gauge()),
+            (limits.unread_bytes.name, quotas.unread_bytes.gauge()),
+        ]);
+        gauges
+    }
+
+    fn refusal(&self, group: &ClientGroup, full: Full) -> Refusal {
+        let Setting { name, max } = match full {
+            Full::Peer => self.limits().connections_of(group),
+            Full::Server | Full::Share => self.limits().connections,
+            Full::Unknown => Setting::new("MAX_UNKNOWN_CONNECTIONS", MAX_UNKNOWN_CONNECTIONS),
+        };
+        let reason = match full {
+            Full::Peer | Full::Server => {
+                format!("{max} connections are open, as many as {name} allows")
+            }
+            Full::Share => format!(
+                "no place is left for this client among the {max} connections that {name} allows"
+            ),
+            Full::Unknown => format!("{max} such connections are open, as many as {name} allows"),
+        };
+        Refusal { full, reason }
+    }
+
+    /// Returns the accounts of a client. If its roles have changed, connections from now on get new accounts.
+    fn accounts(&self, group: ClientGroup, standing: Option<Standing>) -> Arc<Accounts> {
+        let max_calls = self.limits().calls_of(&group, standing);
         if standing.is_none() && !matches!(group, ClientGroup::Identity(_)) {
-            // Nothing depends on what this client uses, so its connections need not share a counter.
-            return Accounts::new(&self.quotas, None, usize::MAX);
+            // No limit on connections or calls depends on what this client uses, so its connections need not share a counter.
+            return Accounts::new(&self.quotas, None, max_calls);
         }
         let mut known = lock(&self.known);
         if let Some(accounts) = known.get(&group).and_then(Weak::upgrade)
@@ -69,53 +219,12 @@ impl Admission {
         accounts
     }
 
-    /// Takes one of the `max` places of a group. The end of another connection may not have been
-    /// noticed yet, so this waits until the group has received no place for `patience`.
-    pub(crate) async fn place(
-        &self,
-        group: ClientGroup,
-        accounts: &Accounts,
-        max: usize,
-        patience: Duration,
-    ) -> Result<Permit, Full> {
-        if accounts.standing == Some(Standing::Unknown) {
-            let all = match group {
-                ClientGroup::OtherProtocol(_) => ClientGroup::OtherProtocol(None),
-                _ => ClientGroup::Unknown,
-            };
-            return self
-                .unknown_places
-                .acquire(all, MAX_UNKNOWN_CONNECTIONS, None)
-                .now_or_never()
-                .ok_or(Full::Unknown);
-        }
-        let mut place = pin!(self.places.acquire(
-            group.clone(),
-            max,
-            Some(Arc::clone(&accounts.connections))
-        ));
-        let (mut found, mut granted) = (place.as_mut().now_or_never(), None);
-        while found.is_none() && granted.replace(self.places.granted(&group)) != granted {
-            accounts.is_crowded.store(true, Ordering::Relaxed);
-            accounts.on_crowded.notify_waiters();
-            found = timeout(patience, &mut place).await.ok();
-        }
-        accounts
-            .is_crowded
-            .store(found.is_none(), Ordering::Relaxed);
-        found.ok_or_else(|| match self.places.is_full() {
-            true => Full::Server,
-            false if self.places.taken(&group) >= max => Full::Peer,
-            false => Full::Share,
-        })
-    }
-
     /// Returns the calls in flight of the busiest client.
-    pub(crate) fn most_calls(&self) -> usize {
+    fn most_calls(&self) -> usize {
         lock(&self.known)
             .values()
             .filter_map(Weak::upgrade)
-            .map(|it| it.in_flight())
+            .map(|accounts| accounts.in_flight())
             .max()
             .unwrap_or(0)
     }
@@ -160,29 +269,19 @@ impl Drop for Open {
 
 /// Maximum number of open connections of unknown peers, on a server that distinguishes callers. Further
 /// connections are closed directly after the handshake. These do not count towards `max_connections`.
-pub const MAX_UNKNOWN_CONNECTIONS: usize = 256;
+pub(super) const MAX_UNKNOWN_CONNECTIONS: usize = 256;
 
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::{
-        admission::Quota,
-        call::{Certificate, Peer},
-    };
+    use crate::call::Certificate;
 
     #[test]
     fn connections_of_one_client_share_their_accounts() {
-        let [connections, calls, inbound_bytes, unread_bytes] =
-            [100; 4].map(|it| Quota::new(it, 1));
-        let server = Admission::new(Quotas {
-            connections,
-            calls,
-            inbound_bytes,
-            unread_bytes,
-        });
-        let of = |peer: &Peer, standing| server.accounts(ClientGroup::of(peer), standing, 10);
+        let server = Admission::new(ServerLimits::NONE, Arc::default());
+        let of = |peer: &Peer, standing| server.accounts(ClientGroup::of(peer), standing);
         let is_shared = |one: &Peer, other: &Peer, standing| {
             Arc::ptr_eq(&of(one, standing), &of(other, standing))
         };

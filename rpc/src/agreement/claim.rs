@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::proto::outline::MAX_OUTLINE_BYTES;
+use crate::proto::outline::{MAX_OUTLINE_BYTES, Name, identify};
 
 /// The types in which a request and its responses are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,3 +83,11 @@ impl Claim {
 
 /// Identifies a method with its types.
 pub(super) type Id = [u8; 12];
+
+/// Returns the id of a method whose outline has this structure.
+pub(super) fn id_of(path: &str, structure: &[u8]) -> Id {
+    let mut id = Id::default();
+    id[..4].copy_from_slice(&Name::of(path).0);
+    id[4..].copy_from_slice(&identify(structure));
+    id
+}

@@ -1,26 +1,27 @@
 //! [`Declared`]: the outline and the claims of a method of this program.
 
-use std::{any::TypeId, ptr, sync::OnceLock};
+use std::any::TypeId;
+#[cfg(feature = "grpc")]
+use std::sync::OnceLock;
 
 use data_encoding::HEXLOWER;
 
-use super::claim::{Claim, Claimed, Id};
+use super::claim::{Claim, Claimed, Id, id_of};
 use crate::{
     code::Code,
     metadata::Metadata,
     method::{MethodDescriptor, ServiceDescriptor},
     proto::{
-        outline::{Encoded, MAX_OUTLINE_BYTES, Name, Outline, identify},
+        outline::{Encoded, MAX_OUTLINE_BYTES, Outline, identify},
         outlines,
     },
-    registry::Registry,
     status::Status,
 };
 
 /// The types of a method of this program.
 pub(crate) struct Declared {
     pub(super) id: Id,
-    pub(super) outline: Outline,
+    pub(crate) outline: Outline,
     /// The claim of a call's first attempt.
     first: Claim,
     /// The claim with the outline.
@@ -44,9 +45,7 @@ impl Declared {
             bytes,
             structure_bytes,
         } = outline.encode();
-        let mut id = Id::default();
-        id[..4].copy_from_slice(&Name::of(method.path).0);
-        id[4..].copy_from_slice(&identify(&bytes[..structure_bytes]));
+        let id = id_of(method.path, &bytes[..structure_bytes]);
         let sent = if bytes.len() <= MAX_OUTLINE_BYTES {
             &bytes[..]
         } else {
@@ -129,16 +128,18 @@ pub(crate) fn service_id(service: &'static ServiceDescriptor) -> ServiceId {
     of_service(service).1
 }
 
-/// Returns the types of all methods. Descriptors cannot get a field for them, so they are found by the descriptor's address.
+/// Returns the types of all methods.
 fn of_service(service: &'static ServiceDescriptor) -> &'static (Vec<Declared>, ServiceId) {
-    static ALL: Registry<usize, OnceLock<(Vec<Declared>, ServiceId)>> = Registry::new();
-    ALL.of(ptr::from_ref(service).addr()).get_or_init(|| {
+    let erased = service.cache.outlines.get_or_init(|| {
         let all = service.methods.iter().zip(outlines(&service.info()));
         let all = all.map(|(method, (outline, errors))| Declared::new(method, outline, errors));
         let all = Vec::from_iter(all);
         let id = identify(&Vec::from_iter(all.iter().flat_map(|it| it.id)));
-        (all, id)
-    })
+        Box::new((all, id))
+    });
+    erased
+        .downcast_ref()
+        .expect("only this function stores outlines")
 }
 
 /// Key in the metadata of a refusal, whose value is the id of the outline that the server needs.

@@ -15,7 +15,7 @@ use crate::{
     method::MethodDescriptor,
     proto::{
         Describe,
-        outline::{Name, Outline, conflict, identify},
+        outline::{Allowed, Name, Outline, conflict, identify},
         outline_of_error,
     },
     registry::Registry,
@@ -47,22 +47,21 @@ impl ErrorVariant {
         if label.len() < HEAD_BYTES || label[..4] != own[..4] {
             return true;
         }
-        // Another version may move the enum, rename the variant or reword its text. Unrelated enums
-        // may share any one of these by chance.
-        let equal = [4..8, 8..12, 12..16].map(|at| label[at.clone()] == own[at]);
-        if equal
-            .into_iter()
-            .chain([is_declared])
-            .filter(|it| *it)
-            .count()
-            < 2
-        {
+        let [same_origin, same_variant, same_text] =
+            [4..8, 8..12, 12..16].map(|at| label[at.clone()] == own[at]);
+        // Only its origin or the method identifies an enum. Unrelated enums often share a variant and its text.
+        if !same_origin && !is_declared {
             return false;
         }
+        let is_same_enum = is_declared && (same_origin || same_text);
         match &label[HEAD_BYTES..] {
             _ if label[16..HEAD_BYTES] == own[16..HEAD_BYTES] => true,
             COMPARED => is_declared,
-            sent => Outline::decode(sent).is_some_and(|it| conflict(outline, &it.0).is_none()),
+            sent => Outline::decode(sent).is_some_and(|(sent, _)| {
+                // Two tags permit another name, but unrelated enums have the same tags too.
+                (same_variant || is_same_enum || is_renamed([outline, &sent]))
+                    && conflict(outline, &sent).is_none()
+            }),
         }
     }
 
@@ -93,6 +92,17 @@ pub(crate) fn mark_compared(status: Status, method: &MethodDescriptor) -> Status
         }
         _ => status,
     }
+}
+
+/// Returns whether one of two labels declares that its variant had the name of the other. Only that variant has a kind in the outline.
+fn is_renamed(outlines: [&Outline; 2]) -> bool {
+    let [own, sent] = outlines.map(|outline| {
+        let declaration = &outline.types[outline.response];
+        let variant = declaration.members.iter().find(|it| it.kind.is_some())?;
+        Some((&variant.name, declaration.allows(variant.number)))
+    });
+    own.zip(sent)
+        .is_some_and(|both| Allowed::if_paired(both.into()).is_none())
 }
 
 /// The outline and the label of a variant.

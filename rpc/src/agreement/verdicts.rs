@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     platform::lock,
-    proto::outline::{MAX_OUTLINE_BYTES, Outline, conflict, identify},
+    proto::outline::{MAX_OUTLINE_BYTES, Outline, Surplus, compare, identify},
 };
 
 /// The decision about a call.
@@ -19,15 +19,17 @@ use crate::{
 pub(crate) enum Verdict {
     /// Each value arrives as it was sent, or fails its call.
     Agrees,
+    /// The same, if a request leaves the fields unset that only the client has.
+    Extends(Arc<Surplus>),
     /// A value could be misread, for this reason.
     Conflicts(Arc<str>),
     /// The server needs the outline.
     Unknown,
 }
 
-/// The latest verdicts of one server, by the ids of the client's and the server's outlines.
+/// The latest verdicts of one server, by the ids of the client's and the server's outlines. Each has the size of the outline that it keeps.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(Mutex<VecDeque<([Id; 2], Verdict)>>);
+pub(crate) struct Verdicts(Mutex<VecDeque<([Id; 2], Verdict, usize)>>);
 
 impl Verdicts {
     /// Compares the claim of a client with the types of the server's method.
@@ -40,7 +42,7 @@ impl Verdicts {
         if *id == own.id || id[..4] != own.id[..4] {
             return Verdict::Agrees;
         }
-        if let Some((_, verdict)) = lock(&self.0).iter().find(|it| it.0 == [*id, own.id]) {
+        if let Some((_, verdict, _)) = lock(&self.0).iter().find(|it| it.0 == [*id, own.id]) {
             return verdict.clone();
         }
         if purpose == Claim::ID {
@@ -54,11 +56,21 @@ impl Verdicts {
         let Some((client, _)) = decoded.filter(|it| identify(&outline[..it.1]) == id[4..]) else {
             return Verdict::Conflicts(MALFORMED.into());
         };
-        let conflict = conflict(&client, &own.outline);
-        let verdict = conflict.map_or(Verdict::Agrees, |it| Verdict::Conflicts(it.into()));
-        let mut latest = lock(&self.0);
-        latest.truncate(MAX_VERDICTS - 1);
-        latest.push_front(([*id, own.id], verdict.clone()));
+        let found = compare(&client, &own.outline);
+        let (verdict, kept_bytes) = match found.conflict {
+            Some(reason) => (Verdict::Conflicts(reason.into()), 0),
+            None if found.has_surplus => (Verdict::Extends(Surplus(client).into()), outline.len()),
+            None => (Verdict::Agrees, 0),
+        };
+        if !found.is_particular {
+            let (mut latest, mut total_bytes) = (lock(&self.0), 0);
+            latest.truncate(MAX_VERDICTS - 1);
+            latest.push_front(([*id, own.id], verdict.clone(), kept_bytes));
+            latest.retain(|it| {
+                total_bytes += it.2;
+                it.2 == 0 || total_bytes <= MAX_KEPT_BYTES
+            });
+        }
         verdict
     }
 }
@@ -74,9 +86,11 @@ pub fn judge_outline(bytes: &[u8], method: &crate::method::MethodDescriptor) -> 
         Outline::decode(&outline.encode().bytes).expect("an encoded outline can be decoded");
     assert_eq!(again.0.types, outline.types);
     let both = [
-        conflict(&outline, &own.outline),
-        conflict(&own.outline, &outline),
+        compare(&outline, &own.outline).conflict,
+        compare(&own.outline, &outline).conflict,
     ];
+    // The bytes also serve as a request.
+    let _ = Surplus(outline).find(&own.outline, bytes);
     both.into_iter().flatten().collect()
 }
 
@@ -99,3 +113,6 @@ const MALFORMED: &str = "the server cannot read the client's schema; upgrade the
 
 /// Number of verdicts that the server of one service remembers. A forgotten verdict costs a client one round trip.
 const MAX_VERDICTS: usize = 256;
+
+/// Total size of the encoded outlines that these verdicts keep.
+const MAX_KEPT_BYTES: usize = 256 << 10;

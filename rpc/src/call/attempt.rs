@@ -2,22 +2,19 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::{Executions, Unsent, Wait};
+use super::{Executions, Reroute, Wait};
 
 /// The state of one attempt of a call. It never leaves the process.
 ///
-/// Several layers of one channel can send a call again: `Retry` or `CallPolicy`, a dual channel, and a pool. Each job belongs to the
-/// outermost layer that does it. That layer records its claim here, and the layers below leave the job alone.
+/// Several layers of one channel can retry a call or wait for its server. Each job belongs to the outermost layer that does it. That layer
+/// records its claim here, and the layers below leave the job alone.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
-    /// Whether a layer above retries the call. A pool then sends only refused calls again.
-    pub(crate) is_retried: bool,
-    /// The members of a group that earlier attempts have used. A `CallPolicy` sets it, and nothing below repeats an accepted call then.
-    pub(crate) tried: Option<Arc<Tried>>,
+    pub(crate) retrier: Retrier,
     /// The layer that waits for an unreachable server.
     pub(crate) wait: Wait,
     /// Lets a dual channel take the call back while it waits.
-    pub(crate) unsent: Unsent,
+    pub(crate) reroute: Reroute,
     /// Counts the attempts that may have reached a handler.
     pub(crate) executions: Executions,
     pub(crate) origin: Origin,
@@ -29,15 +26,33 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     pub(crate) const FIRST: Self = Self {
-        is_retried: false,
-        tried: None,
+        retrier: Retrier::Pool,
         wait: Wait::No,
-        unsent: Unsent::KEPT,
+        reroute: Reroute::KEPT,
         executions: Executions::UNWATCHED,
         origin: Origin::Program,
         is_measured: false,
         has_own_deadline: false,
     };
+}
+
+/// The layer that repeats a failed call.
+#[derive(Clone, Debug)]
+pub(crate) enum Retrier {
+    Pool,
+    /// A dual channel, whose other side is a better alternative than waiting.
+    OtherSide,
+    /// `Retry` or `CallPolicy`, with the members of a group that its earlier attempts have used.
+    Rule(Arc<Tried>),
+}
+
+impl Retrier {
+    pub(crate) fn tried(&self) -> Option<&Tried> {
+        match self {
+            Self::Rule(tried) => Some(tried),
+            Self::Pool | Self::OtherSide => None,
+        }
+    }
 }
 
 /// The code that makes a call. Other calls may hold places in a limit while they wait for that code.
@@ -51,3 +66,9 @@ pub(crate) enum Origin {
 
 /// Identifies members by the addresses of their entries in a pool.
 pub(crate) type Tried = Mutex<Vec<usize>>;
+
+/// Maximum number of request bytes kept for one call, so that it can be sent again. The first message is kept whatever its size.
+pub(crate) const MAX_KEPT_BYTES: usize = 256 * 1024;
+
+/// Maximum number of request bytes kept by one channel, over all its calls. A call for which there is no room is sent once.
+pub(crate) const MAX_KEPT_TOTAL_BYTES: usize = 32 * 1024 * 1024;

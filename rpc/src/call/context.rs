@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use super::{Compression, Extensions, Method, Peer, Request, Shutdown};
+use super::{CallState, Compression, Extensions, Method, Peer, Request, Shutdown};
 use crate::{
     metadata::{InvalidMetadata, Metadata},
     method::Priority,
@@ -63,56 +63,51 @@ struct Inner {
     priority: Priority,
     compression: Option<Arc<Compression>>,
     extensions: Extensions,
+    state: CallState,
     ended: AtomicBool,
     on_end: Notify,
-    headers: Mutex<Metadata>,
-    trailers: Mutex<Metadata>,
+    /// Each is `None` once it was sent.
+    headers: Mutex<Option<Metadata>>,
+    trailers: Mutex<Option<Metadata>>,
 }
 
 impl Context {
     /// Creates a context that belongs to no call. It has no deadline and no metadata, and is never cancelled.
     #[must_use]
     pub fn background() -> Self {
-        Self::from_parts(
-            None,
-            Peer::Memory,
-            Metadata::new(),
-            None,
-            Priority::Normal,
-            None,
-            Extensions::new(),
-        )
+        Self::outside_of_call(None)
     }
 
     /// Creates a context that belongs to no call. All calls made with it share a deadline, which is `after` from now.
     #[must_use]
     pub fn with_deadline(after: Duration) -> Self {
-        Self::from_parts(
-            None,
-            Peer::Memory,
-            Metadata::new(),
-            Instant::now().checked_add(after),
-            Priority::Normal,
-            None,
-            Extensions::new(),
-        )
+        Self::outside_of_call(Instant::now().checked_add(after))
     }
 
     /// Creates the context of a request, and moves the request's metadata into it.
     pub(crate) fn of(request: &mut Request) -> Self {
-        let compression = request.compression.take();
-        if let Some(compression) = &compression {
+        if let Some(compression) = &request.compression {
             compression.responses.announce();
         }
-        Self::from_parts(
-            Some(request.method.clone()),
-            request.peer.clone(),
-            std::mem::take(&mut request.metadata),
-            request.deadline,
-            request.priority,
-            compression,
-            std::mem::take(&mut request.extensions),
-        )
+        Self::new(Some(request.method.clone()), request)
+    }
+
+    #[inline]
+    fn new(method: Option<Method>, request: &mut Request) -> Self {
+        Self(Arc::new(Inner {
+            method,
+            peer: request.peer.clone(),
+            metadata: std::mem::take(&mut request.metadata),
+            deadline: request.deadline,
+            priority: request.priority,
+            compression: request.compression.take(),
+            extensions: std::mem::take(&mut request.extensions),
+            state: std::mem::take(&mut request.state),
+            ended: AtomicBool::new(false),
+            on_end: Notify::new(),
+            headers: Mutex::new(Some(Metadata::new())),
+            trailers: Mutex::new(Some(Metadata::new())),
+        }))
     }
 
     /// Returns `false` for a context that the program has created, which is never cancelled.
@@ -127,32 +122,15 @@ impl Context {
             deadline: self.0.deadline,
             peer: self.0.peer.clone(),
             extensions: self.0.extensions.clone(),
+            state: self.0.state.of_same_caller(),
             ..Request::by_path(path, body)
         }
     }
 
-    fn from_parts(
-        method: Option<Method>,
-        peer: Peer,
-        metadata: Metadata,
-        deadline: Option<Instant>,
-        priority: Priority,
-        compression: Option<Arc<Compression>>,
-        extensions: Extensions,
-    ) -> Self {
-        Self(Arc::new(Inner {
-            method,
-            peer,
-            metadata,
-            deadline,
-            priority,
-            compression,
-            extensions,
-            ended: AtomicBool::new(false),
-            on_end: Notify::new(),
-            headers: Mutex::new(Metadata::new()),
-            trailers: Mutex::new(Metadata::new()),
-        }))
+    fn outside_of_call(deadline: Option<Instant>) -> Self {
+        let mut request = Request::by_path("", super::Body::empty());
+        request.deadline = deadline;
+        Self::new(None, &mut request)
     }
 
     /// Returns the path of the called method, or an empty string outside of a call.
@@ -177,7 +155,7 @@ impl Context {
     /// tonic and axum, use `http_extension`.
     #[must_use]
     pub fn extension<T: Any>(&self) -> Option<&T> {
-        self.0.extensions.get()
+        self.0.extensions.get().or_else(|| self.0.state.get())
     }
 
     /// Returns the value of this type that an interceptor of tonic, a layer of axum or their servers
@@ -190,6 +168,14 @@ impl Context {
     pub fn http_extension<T: Any + Send + Sync>(&self) -> Option<&T> {
         self.extension()
             .or_else(|| self.extension::<http::Extensions>()?.get())
+    }
+
+    /// Returns the address, the authority, the user agent and the Unix credentials of the caller.
+    /// Calls over iroh and in memory have none.
+    #[cfg(feature = "grpc")]
+    #[must_use]
+    pub fn http_caller(&self) -> Option<&super::HttpCaller> {
+        self.extension()
     }
 
     /// Returns the time at which the call ends at the latest: the deadline that the caller sent, or else the method's own,
@@ -236,7 +222,7 @@ impl Context {
     /// Returns whether the server has begun to shut down. The call can continue for the grace period.
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
-        self.extension().is_some_and(Shutdown::has_begun)
+        self.0.state.shutdown().is_some_and(Shutdown::has_begun)
     }
 
     /// Completes when the server begins to shut down. A handler that waits for an event should then
@@ -248,7 +234,7 @@ impl Context {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn shutting_down(&self) {
-        match self.extension::<Shutdown>() {
+        match self.0.state.shutdown() {
             Some(shutdown) => shutdown.clone().begun().await,
             None => std::future::pending().await,
         }
@@ -273,7 +259,7 @@ impl Context {
     /// reveals the secret.
     ///
     /// In a stream of responses, call this method from within the stream, just before the item. A task that feeds a
-    /// [`Streaming::channel`](super::Streaming::channel) runs ahead of what is sent, and can only choose for the whole stream.
+    /// [`Streaming::spawn`](super::Streaming::spawn) runs ahead of what is sent, and can only choose for the whole stream.
     ///
     /// ```
     /// # use blixard_rpc::{Context, Streaming};
@@ -286,68 +272,79 @@ impl Context {
     /// ```
     pub fn compress_response(&self, compress: bool) {
         if let Some(compression) = &self.0.compression {
-            compression.responses.set_wish(compress);
+            compression.responses.set_choice(compress);
         }
     }
 
-    /// Adds a text entry to the initial metadata of the response. Has no effect once that metadata was sent.
+    /// Adds a text entry to the initial metadata of the response.
     ///
     /// # Errors
-    /// Fails if the key or the value contains a character that is not allowed in metadata.
+    /// Fails if that metadata was sent already, or if the key or the value contains a character that is not allowed in metadata.
     pub fn set_header(
         &self,
         key: impl Into<Cow<'static, str>>,
         value: impl Into<String>,
     ) -> Result<(), InvalidMetadata> {
-        lock(&self.0.headers).append(key, value)
+        self.add(&self.0.headers, |metadata| metadata.append(key, value))
     }
 
-    /// Adds a text entry to the trailing metadata of the response. Has no effect once that metadata was sent.
+    /// Adds a text entry to the trailing metadata of the response.
     ///
     /// # Errors
-    /// Fails if the key or the value contains a character that is not allowed in metadata.
+    /// Fails if that metadata was sent already, or if the key or the value contains a character that is not allowed in metadata.
     pub fn set_trailer(
         &self,
         key: impl Into<Cow<'static, str>>,
         value: impl Into<String>,
     ) -> Result<(), InvalidMetadata> {
-        lock(&self.0.trailers).append(key, value)
+        self.add(&self.0.trailers, |metadata| metadata.append(key, value))
     }
 
-    /// Adds a binary entry to the initial metadata of the response. The key must end in `-bin`. Has no effect once that metadata was sent.
+    /// Adds a binary entry to the initial metadata of the response. The key must end in `-bin`.
     ///
     /// # Errors
-    /// Fails if the key contains a character that is not allowed in metadata, or does not end in `-bin`.
+    /// Fails if that metadata was sent already, or if the key contains a character that is not allowed in metadata or does not end in `-bin`.
     pub fn set_header_bin(
         &self,
         key: impl Into<Cow<'static, str>>,
         value: impl Into<Bytes>,
     ) -> Result<(), InvalidMetadata> {
-        lock(&self.0.headers).append_bin(key, value)
+        self.add(&self.0.headers, |metadata| metadata.append_bin(key, value))
     }
 
-    /// Adds a binary entry to the trailing metadata of the response. The key must end in `-bin`. Has no effect once that metadata was sent.
+    /// Adds a binary entry to the trailing metadata of the response. The key must end in `-bin`.
     ///
     /// # Errors
-    /// Fails if the key contains a character that is not allowed in metadata, or does not end in `-bin`.
+    /// Fails if that metadata was sent already, or if the key contains a character that is not allowed in metadata or does not end in `-bin`.
     pub fn set_trailer_bin(
         &self,
         key: impl Into<Cow<'static, str>>,
         value: impl Into<Bytes>,
     ) -> Result<(), InvalidMetadata> {
-        lock(&self.0.trailers).append_bin(key, value)
+        self.add(&self.0.trailers, |metadata| metadata.append_bin(key, value))
     }
 
-    pub(crate) fn extensions(&self) -> &Extensions {
-        &self.0.extensions
+    fn add(
+        &self,
+        block: &Mutex<Option<Metadata>>,
+        append: impl FnOnce(&mut Metadata) -> Result<(), InvalidMetadata>,
+    ) -> Result<(), InvalidMetadata> {
+        match &mut *lock(block) {
+            Some(metadata) if !self.0.ended.load(Ordering::Acquire) => append(metadata),
+            _ => Err(InvalidMetadata::Late),
+        }
+    }
+
+    pub(crate) fn state(&self) -> &CallState {
+        &self.0.state
     }
 
     pub(crate) fn take_headers(&self) -> Metadata {
-        std::mem::take(&mut lock(&self.0.headers))
+        lock(&self.0.headers).take().unwrap_or_default()
     }
 
     pub(crate) fn take_trailers(&self) -> Metadata {
-        std::mem::take(&mut lock(&self.0.trailers))
+        lock(&self.0.trailers).take().unwrap_or_default()
     }
 
     /// Marks the call as ended, and wakes all tasks that wait in [`cancelled`](Self::cancelled).

@@ -7,11 +7,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-
-use super::{Batch, Body, BodyStream, Context, Method};
+use super::{Body, Context, Method};
 use crate::{
-    metadata::Metadata,
     platform::{Instant, Sleep, sleep_until},
     status::{Result, Status},
 };
@@ -110,12 +107,17 @@ impl Expiry {
     }
 
     /// Returns a body that ends when the call expires.
-    pub(crate) fn limit(self, body: Body) -> Body {
-        if body.is_stream() && !self.is_never() {
-            Body::stream(Expiring { body, expiry: self })
-        } else {
-            body
+    pub(crate) fn limit(mut self, mut body: Body) -> Body {
+        if !body.is_stream() || self.is_never() {
+            return body;
         }
+        Body::from_fn(move |cx, amount| match self.check() {
+            Some(status) => Poll::Ready(Err(status)),
+            None => match body.poll_part(cx, amount) {
+                Poll::Pending => self.poll(cx).map(Err),
+                ready @ Poll::Ready(_) => ready,
+            },
+        })
     }
 
     /// Runs `future` until it completes or the call expires.
@@ -240,42 +242,6 @@ impl fmt::Debug for Expiry {
             .field("side", &ends.side)
             .field("deadline", &ends.deadline)
             .finish_non_exhaustive()
-    }
-}
-
-struct Expiring {
-    body: Body,
-    expiry: Expiry,
-}
-
-impl Expiring {
-    fn poll<T>(
-        &mut self,
-        cx: &mut TaskContext<'_>,
-        poll: impl FnOnce(&mut Body, &mut TaskContext<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let Self { body, expiry } = self;
-        if let Some(status) = expiry.check() {
-            return Poll::Ready(Some(Err(status)));
-        }
-        match poll(body, cx) {
-            Poll::Pending => expiry.poll(cx).map(|status| Some(Err(status))),
-            ready @ Poll::Ready(_) => ready,
-        }
-    }
-}
-
-impl BodyStream for Expiring {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll(cx, Body::poll_next)
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll(cx, Body::poll_batch)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
     }
 }
 

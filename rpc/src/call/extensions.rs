@@ -36,14 +36,6 @@ impl Extensions {
         self.0.is_none()
     }
 
-    /// Returns whether these are the values of `other` and one more.
-    pub(crate) fn follows(&self, other: &Self) -> bool {
-        let before = self.0.as_ref().and_then(|it| it.before.0.as_ref());
-        before
-            .zip(other.0.as_ref())
-            .is_some_and(|(a, b)| Arc::ptr_eq(a, b))
-    }
-
     /// Returns the types of the values, beginning with the last one.
     #[cfg(feature = "grpc")]
     pub(crate) fn type_names(&self) -> impl Iterator<Item = &'static str> {

@@ -1,4 +1,6 @@
 //! Converts between [`Status`] and the general errors of Rust programs: those of `io`, of anyhow, and boxed ones.
+//!
+//! Their texts were not written for callers, and may contain paths, queries and passwords. The statuses are therefore private.
 
 use std::{
     any::Any,
@@ -14,7 +16,7 @@ impl Status {
     #[cold]
     pub(crate) fn of_error<E: Into<Self> + 'static>(error: E) -> Self {
         let kind = (&error as &dyn Any).downcast_ref().map(io::Error::kind);
-        let mut status = error.into();
+        let mut status = error.into().arrived();
         if let Some(kind) = kind {
             // The name of a kind is a valid value.
             let _ = status.metadata_mut().insert(KIND_KEY, format!("{kind:?}"));
@@ -26,10 +28,14 @@ impl Status {
 /// The code depends on the kind of the error: `NOT_FOUND` and `ALREADY_EXISTS` are kept, a connection that failed is `UNAVAILABLE`, a full
 /// disk or quota is `RESOURCE_EXHAUSTED`, and a timeout is `DEADLINE_EXCEEDED`. All others are `INTERNAL`, because they say nothing about the
 /// caller: a server that may not read its own file has not refused the caller. A `Status` inside of the error is returned unchanged.
+///
+/// The text of the error is the message in this process. A caller receives an identifier of that text in the server's log instead.
 impl From<io::Error> for Status {
     fn from(error: io::Error) -> Self {
         error.downcast().unwrap_or_else(|error| {
-            Self::new(code_of(error.kind()), error.to_string()).with_source(error)
+            Self::new(code_of(error.kind()), error.to_string())
+                .into_private()
+                .with_source(error)
         })
     }
 }
@@ -46,12 +52,18 @@ impl From<Status> for io::Error {
     }
 }
 
-/// The message is the text of the outermost error. Its causes become the source, which is not sent. The first `Status` or `io::Error`
-/// among them determines the code, which is otherwise `UNKNOWN`.
+/// The first `Status` or `io::Error` among the causes determines the code, which is otherwise `UNKNOWN`. A boxed `Status` is returned unchanged.
+///
+/// In this process, the message is the text of the outermost error, and its causes are the source. A caller receives an identifier of these
+/// texts in the server's log instead.
 impl From<Box<dyn Error + Send + Sync>> for Status {
     fn from(error: Box<dyn Error + Send + Sync>) -> Self {
         let error = match error.downcast::<Self>() {
             Ok(status) => return *status,
+            Err(error) => error,
+        };
+        let error = match error.downcast::<io::Error>() {
+            Ok(error) => return Self::from(*error),
             Err(error) => error,
         };
         let code = |it: &(dyn Error + 'static)| match it.downcast_ref::<io::Error>() {
@@ -63,11 +75,13 @@ impl From<Box<dyn Error + Send + Sync>> for Status {
             None => it.downcast_ref().map(Self::code),
         };
         let code = successors(Some(&*error as &dyn Error), |&it| it.source()).find_map(code);
-        Self::new(code.unwrap_or(Code::Unknown), error.to_string()).with_source(error)
+        Self::new(code.unwrap_or(Code::Unknown), error.to_string())
+            .into_private()
+            .with_source(error)
     }
 }
 
-/// Converts like a boxed error: the outermost context is the message, and its causes are not sent.
+/// Converts like a boxed error: a caller receives neither its text nor its contexts, unless a context is a `Status`.
 impl From<anyhow::Error> for Status {
     fn from(error: anyhow::Error) -> Self {
         // A context is not among the causes.

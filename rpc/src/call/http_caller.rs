@@ -1,17 +1,15 @@
 //! [`HttpCaller`]: the properties of a caller that are neither its identity nor metadata.
 
-use std::{net::SocketAddr, panic::AssertUnwindSafe, sync::Arc};
-
-use super::context::Context;
+use std::{net::SocketAddr, sync::Arc};
 
 /// Properties of a caller that uses gRPC, gRPC-Web or Connect.
 ///
-/// Handlers get them from [`Context::http_caller`], and layers from `request.extension()`.
+/// Handlers get them from [`Context::http_caller`](crate::Context::http_caller), and layers from `request.extension()`.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct HttpCaller {
     /// Address of the client or of the last proxy, also if the client has a certificate. In axum,
-    /// read its `ConnectInfo` with [`Context::http_extension`] instead.
+    /// read its `ConnectInfo` with [`Context::http_extension`](crate::Context::http_extension) instead.
     pub address: Option<SocketAddr>,
     /// The header `:authority` or `host`. The caller chooses this value.
     pub authority: Option<String>,
@@ -23,14 +21,5 @@ pub struct HttpCaller {
     /// Whether the connection is a byte stream that the client cannot open again.
     pub(crate) is_irreplaceable: bool,
     /// The extensions with which tonic's server would describe the connection. They never change.
-    pub(crate) for_tonic: Option<Arc<AssertUnwindSafe<http::Extensions>>>,
-}
-
-impl Context {
-    /// Returns the address, the authority, the user agent and the Unix credentials of the caller.
-    /// Calls over iroh and in memory have none.
-    #[must_use]
-    pub fn http_caller(&self) -> Option<&HttpCaller> {
-        self.extension()
-    }
+    pub(crate) for_tonic: Option<Arc<http::Extensions>>,
 }

@@ -6,14 +6,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::Bytes;
 use pin_project_lite::pin_project;
 
-use super::{
-    payload::{Batch, Body, BodyStream},
-    response::Response,
-};
-use crate::{code::Code, metadata::Metadata, platform::Instant, status::Result};
+use super::Part;
+use super::{payload::Body, response::Response};
+use crate::{code::Code, platform::Instant, status::Result};
 
 /// Observes a call until its end.
 pub(crate) trait Observer: Send + Unpin + 'static {
@@ -68,13 +65,13 @@ impl<F: Observer, C: Future<Output = Result<Response>>> Future for Observed<F, C
         match &mut result {
             Err(status) => guard.end(status.code()),
             Ok(response) if response.body.is_stream() => {
-                response.body = Body::stream(ObservedBody {
-                    body: mem::replace(&mut response.body, Body::empty()),
-                    guard: Guard {
+                response.body = observed(
+                    mem::replace(&mut response.body, Body::empty()),
+                    Guard {
                         observer: guard.observer.take(),
                         deadline: guard.deadline,
                     },
-                });
+                );
             }
             Ok(response) => {
                 if let Some(message) = response.body.as_one() {
@@ -85,11 +82,6 @@ impl<F: Observer, C: Future<Output = Result<Response>>> Future for Observed<F, C
         }
         Poll::Ready(result)
     }
-}
-
-/// Wraps a stream so that `counted` receives the size of each message.
-pub(crate) fn counted(body: Body, counted: impl Fn(usize) + Send + Unpin + 'static) -> Body {
-    Body::stream(Counted { body, counted })
 }
 
 /// Reports the end of the call to the observer when dropped, unless the end was already reported.
@@ -137,75 +129,18 @@ impl<F: Observer> Drop for Guard<F> {
     }
 }
 
-struct ObservedBody<F: Observer> {
-    // Declared before the guard, so that the stream is dropped before its end is reported.
-    body: Body,
-    guard: Guard<F>,
-}
-
-impl<F: Observer> BodyStream for ObservedBody<F> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll(
-            |body| body.poll_next(cx),
-            |message, guard| guard.message(message.len()),
-        )
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll(
-            |body| body.poll_batch(cx),
-            |batch, guard| batch.lengths().for_each(|bytes| guard.message(bytes)),
-        )
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
-    }
-}
-
-impl<F: Observer> ObservedBody<F> {
-    fn poll<T>(
-        &mut self,
-        poll: impl FnOnce(&mut Body) -> Poll<Option<Result<T>>>,
-        count: impl FnOnce(&T, &Guard<F>),
-    ) -> Poll<Option<Result<T>>> {
-        let Self { body, guard } = self;
-        let polled = guard.step(|| poll(body));
-        match &polled {
-            Poll::Pending => {}
-            Poll::Ready(Some(Ok(messages))) => count(messages, guard),
-            Poll::Ready(Some(Err(status))) => guard.end(status.code()),
-            Poll::Ready(None) => guard.end(Code::Ok),
+/// Polls a stream within the steps of its observer. [`Body::observe`] would see only the results.
+fn observed<F: Observer>(body: Body, guard: Guard<F>) -> Body {
+    // In this order, the stream is dropped before its end is reported.
+    let mut both = (body, guard);
+    Body::from_fn(move |cx, amount| {
+        let (body, guard) = &mut both;
+        let part = ready!(guard.step(|| body.poll_part(cx, amount)));
+        match &part {
+            Ok(Part::Messages(batch)) => batch.lengths().for_each(|bytes| guard.message(bytes)),
+            Ok(Part::End(_)) => guard.end(Code::Ok),
+            Err(status) => guard.end(status.code()),
         }
-        polled
-    }
-}
-
-struct Counted<F> {
-    body: Body,
-    counted: F,
-}
-
-impl<F: Fn(usize) + Send + Unpin> BodyStream for Counted<F> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        let Self { body, counted } = self.get_mut();
-        let polled = body.poll_next(cx);
-        if let Poll::Ready(Some(Ok(message))) = &polled {
-            counted(message.len());
-        }
-        polled
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        let Self { body, counted } = self.get_mut();
-        let polled = body.poll_batch(cx);
-        if let Poll::Ready(Some(Ok(batch))) = &polled {
-            batch.lengths().for_each(counted);
-        }
-        polled
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
-    }
+        Poll::Ready(part)
+    })
 }

@@ -2,6 +2,7 @@
 
 use std::{
     any::Any,
+    ops::{Deref, DerefMut},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -18,17 +19,52 @@ pub(crate) fn catch<T>(path: &str, name: &str, code: impl FnOnce() -> T) -> Resu
     catch_unwind(AssertUnwindSafe(code)).map_err(|payload| panicked(path, name, payload))
 }
 
+/// Runs the destructors of a call. Their panic must not reach the task that drops the call, which may be a caller or a connection.
+#[inline]
+pub(crate) fn contain(drop: impl FnOnce()) {
+    let _ = catch("", "destructor of a call", drop);
+}
+
+/// A value of the user whose destructor is [contained](contain).
+pub(crate) struct Contained<T>(Option<T>);
+
+impl<T> Contained<T> {
+    pub(crate) const fn new(value: T) -> Self {
+        Self(Some(value))
+    }
+}
+
+impl<T> Deref for Contained<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0
+            .as_ref()
+            .expect("only the destructor takes the value")
+    }
+}
+
+impl<T> DerefMut for Contained<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0
+            .as_mut()
+            .expect("only the destructor takes the value")
+    }
+}
+
+impl<T> Drop for Contained<T> {
+    fn drop(&mut self) {
+        contain(|| self.0 = None);
+    }
+}
+
 #[cold]
 fn panicked(path: &str, name: &str, payload: Box<dyn Any + Send>) -> Status {
-    match payload.downcast::<Status>() {
-        // An incomplete stream whose error type cannot hold the status.
-        Ok(status) => status.with_accepted(),
-        Err(payload) => {
-            let what = format!("the {name} panicked");
-            tracing::error!(path, panic = panic_message(&*payload), "{}", OneLine(&what));
-            Status::unknown(what)
-        }
-    }
+    let what = format!("the {name} panicked");
+    tracing::error!(path, panic = panic_message(&*payload), "{}", OneLine(&what));
+    // The payload is a value of the user too.
+    std::mem::forget(catch_unwind(AssertUnwindSafe(|| drop(payload))));
+    Status::unknown(what)
 }
 
 fn panic_message(payload: &(dyn Any + Send)) -> &str {

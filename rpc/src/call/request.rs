@@ -2,7 +2,7 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::{Attempt, Body, Compression, Extensions, Origin, Peer};
+use super::{Arrival, Attempt, Body, CallState, Compression, Extensions, Lineage, Origin, Peer};
 use crate::size_limits::SizeLimits;
 use crate::{
     agreement::{Claim, Claimed, Declared},
@@ -55,9 +55,6 @@ impl fmt::Debug for Method {
     }
 }
 
-/// Extension of a call whose requests are still sent after its response has ended or was dropped.
-pub(crate) struct KeepsSending;
-
 /// A call on its way to a handler.
 #[derive(Debug)]
 pub struct Request {
@@ -84,6 +81,8 @@ pub struct Request {
     pub(crate) compression: Option<Arc<Compression>>,
     /// Values that middleware passes to the handler.
     pub(crate) extensions: Extensions,
+    pub(crate) state: CallState,
+    pub(crate) lineage: Lineage,
 }
 
 impl Request {
@@ -121,6 +120,8 @@ impl Request {
             sizes: SizeLimits::new(),
             compression: None,
             extensions: Extensions::new(),
+            state: CallState::new(),
+            lineage: Lineage::New,
         }
     }
 
@@ -140,10 +141,13 @@ impl Request {
             sizes: self.sizes,
             compression: self.compression.clone(),
             extensions: self.extensions.clone(),
+            state: self.state.clone(),
+            lineage: self.lineage,
         }
     }
 
     /// Sets the descriptor of the method on the server. A call without a deadline receives the deadline of the method.
+    #[inline]
     pub(crate) fn resolve_to(&mut self, method: &'static MethodDescriptor) {
         if !self
             .method
@@ -177,17 +181,33 @@ impl Request {
     pub(crate) fn claim(&self) -> Option<&Claim> {
         match self.claimed {
             Claimed::Nothing => None,
-            Claimed::Other => self.extension(),
+            Claimed::Other => self.state.rare()?.claim.as_ref(),
             claimed => Some(Declared::of(self.method.descriptor()?)?.claim(claimed)),
         }
     }
 
     /// Sets the claim that a transport has received.
     pub(crate) fn set_claim(&mut self, claim: Option<Claim>) {
-        self.claimed = claim.map_or(Claimed::Nothing, |claim| {
-            self.set_extension(claim);
-            Claimed::Other
-        });
+        self.claimed = Claimed::Nothing;
+        if claim.is_some() {
+            self.state.rare_mut().claim = claim;
+            self.claimed = Claimed::Other;
+        }
+    }
+
+    /// Records that a server has received the call, and whether a proxy has forwarded it.
+    #[inline]
+    pub(crate) fn arrive(&mut self, arrival: Arc<Arrival>) {
+        let has_arrived_before = self.state.arrival.replace(arrival).is_some();
+        if has_arrived_before || !self.metadata.is_empty() && self.has_header_of_proxy() {
+            self.state.rare_mut().is_forwarded = true;
+        }
+    }
+
+    fn has_header_of_proxy(&self) -> bool {
+        self.metadata
+            .iter()
+            .any(|(key, _)| PROXY_HEADERS.contains(&key))
     }
 
     /// Passes a value to the handler, which reads it with [`Context::extension`](super::Context::extension). Server middleware can report
@@ -213,7 +233,7 @@ impl Request {
     /// tonic and axum are in the extension `http::Extensions`.
     #[must_use]
     pub fn extension<T: Any>(&self) -> Option<&T> {
-        self.extensions.get()
+        self.extensions.get().or_else(|| self.state.get())
     }
 
     /// Returns whether a client makes this call to prepare a connection: in `on_connect`, or as the health check of a group.
@@ -224,10 +244,26 @@ impl Request {
         self.attempt.origin == Origin::Hook
     }
 
-    /// Returns whether the method has no response.
+    /// Returns whether the method has no response. A relay learns that from its caller.
     #[must_use]
     #[inline]
     pub fn is_oneway(&self) -> bool {
-        self.method.descriptor().is_some_and(|method| method.oneway)
+        match self.method.descriptor() {
+            Some(method) => method.oneway,
+            None => self
+                .state
+                .rare()
+                .is_some_and(|rare| rare.delivery.is_some()),
+        }
     }
 }
+
+/// Keys that show that a call has passed a proxy. A caller that sends one itself only loses its session.
+const PROXY_HEADERS: &[&str] = &[
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+];

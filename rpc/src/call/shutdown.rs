@@ -9,7 +9,7 @@ use crate::platform::{Instant, sleep};
 /// Default time in which calls in flight can complete when their server shuts down.
 pub(crate) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Extension of the requests of a server. Contains `None` while the server runs, and then the end of
+/// The shutdown signal of a server. Contains `None` while the server runs, and then the end of
 /// the grace period.
 #[derive(Clone)]
 pub(crate) struct Shutdown(pub(crate) watch::Receiver<Option<Instant>>);
@@ -28,7 +28,7 @@ impl Shutdown {
     }
 }
 
-/// Extension by which a transport learns that a response stream ends at the shutdown.
+/// Tells a transport that a response stream ends at the shutdown.
 #[derive(Clone, Default)]
 pub(crate) struct Subscribed(pub(crate) std::sync::Arc<std::sync::OnceLock<Shutdown>>);
 

@@ -18,3 +18,20 @@ pub enum Standing {
     /// The peer is a node of the same cluster. It may also use both reserves beyond each limit.
     Node,
 }
+
+impl Standing {
+    /// Returns the size of each reserve beyond a limit: an eighth of the limit, and at least `min`.
+    pub(crate) fn reserve(limit: usize, min: usize) -> usize {
+        (limit / 8).max(min)
+    }
+
+    /// Returns up to which total use a limit is available to peers of this standing.
+    pub(crate) const fn ceiling(standing: Option<Self>, limit: usize, reserve: usize) -> usize {
+        match standing {
+            Some(Self::Unknown | Self::Guest) => limit.div_ceil(2),
+            None | Some(Self::Member) => limit,
+            Some(Self::Operator) => limit.saturating_add(reserve),
+            Some(Self::Node) => limit.saturating_add(reserve.saturating_mul(2)),
+        }
+    }
+}

@@ -8,8 +8,8 @@ use std::{
 
 use super::options::CallOptions;
 use crate::{
-    call::Deliveries,
     dispatch::{Channel, Dispatch},
+    oneway::Deliveries,
     status::Result,
 };
 
@@ -71,7 +71,7 @@ impl<C: Dispatch> Client<C> {
     pub async fn close(&self) -> Result<()> {
         self.deliveries().destination().begin_close();
         let flushed = self.flush().await;
-        let closed = self.channel.close_channel().await;
+        let closed = self.channel.terminal().close_channel().await;
         // Clones may have made further calls meanwhile.
         flushed
             .and(self.deliveries().flush_last().await)
@@ -85,7 +85,7 @@ impl<C: Dispatch> Client<C> {
             Some(channel) => &channel.deliveries,
             None => {
                 let deliveries = self.deliveries.get_or_init(Arc::default);
-                deliveries.bind(|| self.channel.destination());
+                deliveries.bind(|| self.channel.terminal().destination());
                 deliveries
             }
         }

@@ -1,19 +1,16 @@
 //! [`Responses`]: the response stream of a call on the client, with its deadline and its cancellation.
 
 use std::{
-    mem,
     pin::Pin,
     sync::Arc,
     task::{Context as TaskContext, Poll, ready},
 };
 
-use bytes::Bytes;
-
 use super::{options::ResponseMetadata, outgoing::Progress, pending::PendingCall};
+use crate::call::{Amount, Part};
 use crate::{
     call::{Batch, Body, BodyStream, Expiry},
-    metadata::Metadata,
-    status::{Result, Status},
+    status::Result,
 };
 
 /// The response stream of a call. The stream ends early when the deadline passes, the parent call is cancelled, or the request stream
@@ -31,108 +28,64 @@ pub(super) struct Responses {
 }
 
 impl BodyStream for Responses {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut()
-            .poll_captured(cx, |body, batch, cx| match batch.next() {
-                Some(message) => Poll::Ready(Some(Ok(message))),
-                None => body.poll_next(cx),
-            })
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
-        let this = self.get_mut();
-        if this.expiry.is_never() {
-            return this.poll_captured(cx, |body, _, cx| body.poll_batch(cx));
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut TaskContext<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let part = ready!(self.poll_watched(cx, amount));
+        match (&part, &self.capture) {
+            (Ok(Part::End(trailers)), Some(capture)) => capture.set_trailers(trailers.clone()),
+            (Err(status), Some(capture)) => capture.set_trailers(status.metadata().clone()),
+            _ => {}
         }
-        // Messages are returned one by one if the call has a deadline: the reader may take its time between two messages, and that time
-        // counts too.
-        this.poll_captured(cx, |body, batch, cx| {
-            loop {
-                if let Some(message) = batch.next() {
-                    return Poll::Ready(Some(Ok(Batch::one(message))));
-                }
-                match ready!(body.poll_batch(cx)) {
-                    Some(Ok(messages)) => *batch = messages,
-                    Some(Err(status)) => return Poll::Ready(Some(Err(status))),
-                    None => return Poll::Ready(None),
-                }
-            }
-        })
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        let this = self.get_mut();
-        let trailers = this.body.take_trailers();
-        if let Some(capture) = &this.capture {
-            capture.set_trailers(trailers.clone());
-        }
-        trailers
+        Poll::Ready(part)
     }
 }
 
 impl Responses {
-    fn poll_captured<T>(
-        &mut self,
-        cx: &mut TaskContext<'_>,
-        poll: impl FnOnce(&mut Body, &mut Batch, &mut TaskContext<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let polled = self.poll_watched(cx, poll);
-        if let Poll::Ready(Some(Err(status))) = &polled
-            && let Some(capture) = &self.capture
-        {
-            capture.set_trailers(status.metadata().clone());
-        }
-        polled
-    }
-
-    fn poll_watched<T>(
-        &mut self,
-        cx: &mut TaskContext<'_>,
-        poll: impl FnOnce(&mut Body, &mut Batch, &mut TaskContext<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
+    fn poll_watched(&mut self, cx: &mut TaskContext<'_>, amount: Amount) -> Poll<Result<Part>> {
         // The timer is checked before the body: a stream that is always ready would otherwise never reach `expiry.poll`.
         if let Some(status) = self.expiry.check() {
-            return self.end(status);
+            return Poll::Ready(Err(status));
         }
-        let polled = self.poll_body(cx, poll);
+        let polled = self.poll_body(cx, amount);
         // The failure of the requests is checked after the body, because the in-memory transport polls the requests while the body is
         // polled. The body may already report the resulting cancellation. The error of the request stream replaces that less specific
         // status.
         if let Some(progress) = &self.progress
-            && !matches!(polled, Poll::Ready(Some(Ok(_))))
+            && !matches!(polled, Poll::Ready(Ok(Part::Messages(_))))
             && let Poll::Ready(status) = progress.poll_failure(cx)
         {
-            return self.end(status);
+            return Poll::Ready(Err(status));
         }
-        if polled.is_pending()
-            && let Poll::Ready(status) = self.expiry.poll(cx)
-        {
-            return self.end(status);
+        match polled {
+            Poll::Pending => self.expiry.poll(cx).map(Err),
+            ready @ Poll::Ready(_) => ready,
         }
-        polled
     }
 
-    fn poll_body<T>(
-        &mut self,
-        cx: &mut TaskContext<'_>,
-        poll: impl FnOnce(&mut Body, &mut Batch, &mut TaskContext<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
+    fn poll_body(&mut self, cx: &mut TaskContext<'_>, amount: Amount) -> Poll<Result<Part>> {
         if let Some(pending) = &mut self.pending {
             let answer = ready!(pending.poll(cx));
             self.pending = None;
-            match answer {
-                Ok(response) => self.body = response.body,
-                Err(status) => return Poll::Ready(Some(Err(status))),
+            self.body = answer?.body;
+        }
+        // Messages are returned one by one if the call has a deadline: the reader may take its time between two messages, and that time
+        // counts too.
+        let returned = if self.expiry.is_never() {
+            amount
+        } else {
+            Amount::One
+        };
+        loop {
+            if let Some(messages) = self.batch.split_off(returned) {
+                return Poll::Ready(Ok(Part::Messages(messages)));
+            }
+            match ready!(self.body.poll_part(cx, amount))? {
+                Part::Messages(messages) => self.batch = messages,
+                end @ Part::End(_) => return Poll::Ready(Ok(end)),
             }
         }
-        poll(&mut self.body, &mut self.batch, cx)
-    }
-
-    /// Ends the stream with `status`. Dropping the pending call or the body cancels the call.
-    fn end<T>(&mut self, status: Status) -> Poll<Option<Result<T>>> {
-        self.pending = None;
-        drop(mem::replace(&mut self.body, Body::empty()));
-        self.batch = Batch::EMPTY;
-        Poll::Ready(Some(Err(status)))
     }
 }

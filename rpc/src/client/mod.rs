@@ -2,13 +2,10 @@
 
 mod handle;
 mod incoming;
-mod options;
-mod outbound;
+pub(crate) mod options;
+pub(crate) mod outbound;
 mod outgoing;
 mod pending;
 mod shape;
 
 pub use handle::Client;
-pub use options::{CallOptions, ResponseMetadata};
-#[doc(hidden)]
-pub use outbound::Outbound;

@@ -59,6 +59,7 @@ pub struct CallOptions {
     pub(super) is_nested: bool,
     /// Whether the calls claim no types, like those of a stock gRPC client.
     pub(super) is_unclaimed: bool,
+    pub(super) is_unordered: bool,
     capture: Option<ResponseMetadata>,
     parent: Option<Context>,
     /// The earliest deadline of all parent calls. It limits `deadline`.
@@ -138,6 +139,14 @@ impl CallOptions {
         self
     }
 
+    /// Gives up the [order of one-way calls](crate::guide::connecting#the-order-of-one-way-calls). A group then spreads a burst of such
+    /// calls over its members, and `flush` accepts calls that had to be sent again.
+    #[must_use]
+    pub const fn unordered(mut self) -> Self {
+        self.is_unordered = true;
+        self
+    }
+
     /// Writes the metadata of each response to `metadata`, as soon as it arrives.
     #[must_use]
     pub fn capture(mut self, metadata: &ResponseMetadata) -> Self {
@@ -165,6 +174,7 @@ impl CallOptions {
             compress: other.compress.or(self.compress),
             is_nested: other.is_nested || self.is_nested,
             is_unclaimed: other.is_unclaimed || self.is_unclaimed,
+            is_unordered: other.is_unordered || self.is_unordered,
             wait: other.wait.max(self.wait),
             capture: other.capture.or(self.capture),
             // A background context in an argument must not hide the call that `with(cx)` has named.
@@ -223,7 +233,7 @@ impl CallOptions {
     pub(super) fn compression(&self) -> Option<Arc<Compression>> {
         self.compress.map(|compress| {
             let compression = Compression::default();
-            compression.requests.set_wish(compress);
+            compression.requests.set_choice(compress);
             Arc::new(compression)
         })
     }
@@ -249,6 +259,13 @@ impl CallOptions {
     /// Returns the call whose end cancels these calls. A background context never ends, so calls need not watch it.
     pub(super) fn parent(&self) -> Option<&Context> {
         self.parent.as_ref().filter(|it| it.is_of_call())
+    }
+
+    /// Returns whether a handler passes its own call on, as a generated client does that is served as a gateway.
+    pub(super) fn forwards(&self, method: &MethodDescriptor) -> bool {
+        self.parent
+            .as_ref()
+            .is_some_and(|parent| parent.state().has_arrived() && parent.path() == method.path)
     }
 
     pub(super) const fn captured(&self) -> Option<&ResponseMetadata> {

@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::{
-    call::{Codec, Coding, encode},
+    call::{Codec, Coding, Streaming, encode},
     message::{Arguments, Lent, MESSAGE},
     method::MethodDescriptor,
     proto::Value,
@@ -13,37 +13,61 @@ use crate::{
 };
 
 /// A value that is encoded like the request of a method. The client keeps it, because a new connection may need another codec.
-pub trait Outbound: Send {
+///
+/// `Q` is the type of the request if the value is the request itself, and [`ByReference`] otherwise.
+#[allow(unnameable_types, reason = "generated code infers it")]
+pub trait Outbound<Q>: Send {
     /// Encodes the request, whose content may have at most `limit_bytes`.
-    fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes>;
+    fn encode_for(
+        &self,
+        method: &MethodDescriptor,
+        codec: Codec,
+        limit_bytes: usize,
+    ) -> Result<Bytes>;
 }
 
-/// The request itself.
-pub(super) struct Owned<Q>(pub(super) Q);
+/// The marker of a request that borrows from the caller.
+#[derive(Debug)]
+pub struct ByReference;
 
-impl<Q: Send + 'static> Outbound for Owned<Q> {
+impl<Q: Send + 'static> Outbound<Q> for Q {
     #[inline]
-    fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
-        Coding::of_requests(method).encode(&self.0, codec, limit_bytes, method.path)
+    fn encode_for(
+        &self,
+        method: &MethodDescriptor,
+        codec: Codec,
+        limit_bytes: usize,
+    ) -> Result<Bytes> {
+        Coding::of_requests(method).encode(self, codec, limit_bytes, method.path)
     }
 }
 
-impl<Q: Sync + 'static> Outbound for &Q {
-    fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
+impl<Q: Sync + 'static> Outbound<ByReference> for &Q {
+    fn encode_for(
+        &self,
+        method: &MethodDescriptor,
+        codec: Codec,
+        limit_bytes: usize,
+    ) -> Result<Bytes> {
         Coding::<Q>::of_requests(method).encode(self, codec, limit_bytes, method.path)
     }
 }
 
-impl<F: Fn(&mut Arguments<'_>) + Send> Outbound for Lent<F> {
-    fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
+impl<F: Fn(&mut Arguments<'_>) + Send> Outbound<ByReference> for Lent<F> {
+    fn encode_for(
+        &self,
+        method: &MethodDescriptor,
+        codec: Codec,
+        limit_bytes: usize,
+    ) -> Result<Bytes> {
         encode::<Self, MESSAGE>(self, codec, limit_bytes, method.path)
     }
 }
 
 macro_rules! slices {
     ($($type:ty $(where $item:ident)?),*) => {$(
-        impl$(<$item: Value + Sync>)? Outbound for &$type {
-            fn encode(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
+        impl$(<$item: Value + Sync>)? Outbound<ByReference> for &$type {
+            fn encode_for(&self, method: &MethodDescriptor, codec: Codec, limit_bytes: usize) -> Result<Bytes> {
                 encode::<$type, MESSAGE>(self, codec, limit_bytes, method.path)
             }
         }
@@ -51,3 +75,22 @@ macro_rules! slices {
 }
 
 slices!(str, Path, [T] where T);
+
+/// The requests of a call with a request stream: a [`Streaming`], which the other arguments of the method may precede.
+#[allow(unnameable_types, reason = "generated code infers it")]
+pub trait OutboundStream<Q, E> {
+    /// Returns the message that precedes the stream, and the stream.
+    fn split(self) -> (Option<impl Outbound<ByReference>>, Streaming<Q, E>);
+}
+
+impl<Q, E> OutboundStream<Q, E> for Streaming<Q, E> {
+    fn split(self) -> (Option<impl Outbound<ByReference>>, Self) {
+        (None::<&str>, self)
+    }
+}
+
+impl<F: Outbound<ByReference>, Q, E> OutboundStream<Q, E> for (F, Streaming<Q, E>) {
+    fn split(self) -> (Option<impl Outbound<ByReference>>, Streaming<Q, E>) {
+        (Some(self.0), self.1)
+    }
+}

@@ -9,10 +9,9 @@ use std::{
     task::{Context as TaskContext, Poll, Waker},
 };
 
-use bytes::Bytes;
-
+use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, BodyStream, CallError, Encoded, catch},
+    call::{BodyStream, CallError, Encoded, catch},
     platform::lock,
     status::{Result, Status},
 };
@@ -30,23 +29,20 @@ pub(super) struct Requests<Q: 'static, E> {
 impl<Q: 'static, E> Unpin for Requests<Q, E> {}
 
 impl<Q: Send + 'static, E: CallError> BodyStream for Requests<Q, E> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
-        let this = self.get_mut();
-        let polled = catch(this.path, "request stream", || this.stream.poll_message(cx))
-            .unwrap_or_else(|panicked| Poll::Ready(Some(Err(panicked))));
-        this.watch(polled)
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
-        let this = self.get_mut();
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut TaskContext<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let this = &mut *self;
         // A stream that lets other tasks run is not idle.
-        let yields = this.stream.yields;
-        let polled = catch(this.path, "request stream", || this.stream.poll_batch(cx))
+        let yields = this.stream.yields && amount == Amount::Ready;
+        let polled = catch(this.path, "request stream", || this.stream.poll(cx, amount))
             .unwrap_or_else(|panicked| this.stream.fail(panicked));
         if yields && polled.is_pending() {
-            return polled;
+            return Poll::Pending;
         }
-        this.watch(polled)
+        this.watch(polled).map(Part::of)
     }
 }
 
@@ -59,7 +55,7 @@ impl<Q: 'static, E> Requests<Q, E> {
             }
             Poll::Ready(Some(Err(status))) => {
                 // The handler may have begun, whatever the source of the requests reports.
-                self.progress.fail(status.of_handler());
+                self.progress.fail(status.of_other_call());
                 let status = format!("{}: the request stream failed", self.path);
                 Poll::Ready(Some(Err(Status::cancelled(status))))
             }

@@ -1,6 +1,6 @@
 //! The calls of a client, one method for each shape: encode, dispatch and decode, within the deadline of the call.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
+use std::{any::Any, future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 
@@ -8,61 +8,46 @@ use super::{
     handle::Client,
     incoming::Responses,
     options::{CallOptions, ResponseMetadata, after},
-    outbound::{Outbound, Owned},
+    outbound::{Outbound, OutboundStream},
     outgoing::{Progress, Requests},
     pending::PendingCall,
 };
+use crate::oneway::Delivery;
 use crate::{
     agreement::{Claimed, Declared},
     call::{
-        Attempt, Batch, Body, CallError, Codec, Coding, Delivery, Encoded, Expiry, Method, Origin,
+        Attempt, Batch, Body, CallError, CallState, Codec, Coding, Encoded, Expiry, Method, Origin,
         Request, Response, Side, Streaming,
     },
     code::Code,
-    dispatch::Dispatch,
+    dispatch::{Channel, Dispatch},
     metadata::Metadata,
     method::MethodDescriptor,
-    observe,
+    proto::Recipient,
     status::{Result, Status},
 };
 use crate::{platform::Instant, size_limits::SizeLimits};
 
 impl<C: Dispatch> Client<C> {
-    /// Makes a call with one request and one response.
+    /// Makes a call with one request and one response. `request` is a value of the method's request type.
     ///
     /// # Errors
     /// Returns the status of the call, converted to the error type of the trait.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call and drops its handler.
-    pub fn unary<Q, R, E>(
+    pub async fn unary<Q, R, E>(
         &self,
         method: &'static MethodDescriptor,
-        request: Q,
-    ) -> impl Future<Output = Result<R, E>>
-    where
-        Q: Send + 'static,
-        R: Send + 'static,
-        E: CallError,
-    {
-        self.unary_lent(method, Owned(request))
-    }
-
-    /// Same as [`unary`](Self::unary), for a request that may be borrowed.
-    #[doc(hidden)]
-    pub async fn unary_lent<Q, R, E>(
-        &self,
-        method: &'static MethodDescriptor,
-        request: Q,
+        request: impl Outbound<Q>,
     ) -> Result<R, E>
     where
-        Q: Outbound,
         R: Send + 'static,
         E: CallError,
     {
         // Nearly all calls use this future. It is therefore kept small: the rare paths are boxed.
         let mut call = self.begin(method).map_err(Status::returned::<E>)?;
-        let codec = self.channel.codec(method.service());
+        let codec = self.channel.terminal().codec(method.service());
         let message = call
             .encode(codec, &request)
             .map_err(Status::returned::<E>)?;
@@ -82,7 +67,7 @@ impl<C: Dispatch> Client<C> {
             },
             Err(status) if call.may_encode_again(&status, codec) => {
                 Box::pin(async {
-                    let (response, codec) = self.dispatch_again(&mut call, request, None).await?;
+                    let (response, codec) = self.dispatch_again(&mut call, request).await?;
                     self.read_one(&mut call, codec, response, None).await
                 })
                 .await
@@ -99,36 +84,19 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future or the stream cancels the call.
-    pub fn server_streaming<Q, R, E, E2>(
+    pub async fn server_streaming<Q, R, E, E2>(
         &self,
         method: &'static MethodDescriptor,
-        request: Q,
-    ) -> impl Future<Output = Result<Streaming<R, E2>, E>>
-    where
-        Q: Send + 'static,
-        R: Send + 'static,
-        E: CallError,
-        E2: CallError,
-    {
-        self.server_streaming_lent(method, Owned(request))
-    }
-
-    /// Same as [`server_streaming`](Self::server_streaming), for a request that may be borrowed.
-    #[doc(hidden)]
-    pub async fn server_streaming_lent<Q, R, E, E2>(
-        &self,
-        method: &'static MethodDescriptor,
-        request: Q,
+        request: impl Outbound<Q>,
     ) -> Result<Streaming<R, E2>, E>
     where
-        Q: Outbound,
         R: Send + 'static,
         E: CallError,
         E2: CallError,
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (response, codec) = self.dispatch_one(&mut call, request, None).await?;
+            let (response, codec) = self.dispatch_one(&mut call, request).await?;
             Ok(read_stream(call, codec, Answer::Ready(response), None))
         };
         call.await
@@ -142,27 +110,10 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call.
-    pub fn client_streaming<Q, R, E, E3>(
+    pub async fn client_streaming<Q, R, E, E3>(
         &self,
         method: &'static MethodDescriptor,
-        requests: Streaming<Q, E3>,
-    ) -> impl Future<Output = Result<R, E>>
-    where
-        Q: Send + 'static,
-        R: Send + 'static,
-        E: CallError,
-        E3: CallError,
-    {
-        self.client_streaming_lent(method, None::<&str>, requests)
-    }
-
-    /// Same as [`client_streaming`](Self::client_streaming), with a message that precedes the stream.
-    #[doc(hidden)]
-    pub async fn client_streaming_lent<Q, R, E, E3>(
-        &self,
-        method: &'static MethodDescriptor,
-        first: Option<impl Outbound>,
-        requests: Streaming<Q, E3>,
+        requests: impl OutboundStream<Q, E3>,
     ) -> Result<R, E>
     where
         Q: Send + 'static,
@@ -172,7 +123,7 @@ impl<C: Dispatch> Client<C> {
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (request, progress) = self.stream(&call, first, requests)?;
+            let (request, progress) = self.stream(&call, requests)?;
             let codec = request.codec;
             let dispatched = unless_failed(&progress, self.channel.dispatch(request));
             let result = call.expiry.run(pin!(dispatched)).await;
@@ -195,29 +146,10 @@ impl<C: Dispatch> Client<C> {
     ///
     /// # Cancel safety
     /// Dropping the future or the stream cancels the call.
-    pub fn bidirectional<Q, R, E, E2, E3>(
+    pub async fn bidirectional<Q, R, E, E2, E3>(
         &self,
         method: &'static MethodDescriptor,
-        requests: Streaming<Q, E3>,
-    ) -> impl Future<Output = Result<Streaming<R, E2>, E>>
-    where
-        C: Clone,
-        Q: Send + 'static,
-        R: Send + 'static,
-        E: CallError,
-        E2: CallError,
-        E3: CallError,
-    {
-        self.bidirectional_lent(method, None::<&str>, requests)
-    }
-
-    /// Same as [`bidirectional`](Self::bidirectional), with a message that precedes the stream.
-    #[doc(hidden)]
-    pub async fn bidirectional_lent<Q, R, E, E2, E3>(
-        &self,
-        method: &'static MethodDescriptor,
-        first: Option<impl Outbound>,
-        requests: Streaming<Q, E3>,
+        requests: impl OutboundStream<Q, E3>,
     ) -> Result<Streaming<R, E2>, E>
     where
         C: Clone,
@@ -229,7 +161,7 @@ impl<C: Dispatch> Client<C> {
     {
         let call = async {
             let mut call = self.begin(method)?;
-            let (request, progress) = self.stream(&call, first, requests)?;
+            let (request, progress) = self.stream(&call, requests)?;
             let (codec, capture) = (request.codec, call.capture());
             if let Some(capture) = &capture {
                 // Removes the metadata of earlier calls, since this method can return before the server has answered.
@@ -249,31 +181,68 @@ impl<C: Dispatch> Client<C> {
 
     /// Makes a one-way call: one request and no response. The future completes when the transport has queued the request. A call that
     /// cannot be queued is counted and logged. [`flush`](Self::flush) waits for the call, and reports its failure.
-    pub fn oneway<Q: Send + 'static>(
-        &self,
-        method: &'static MethodDescriptor,
-        request: Q,
-    ) -> impl Future<Output = ()> {
-        self.oneway_lent(method, Owned(request))
-    }
-
-    /// Same as [`oneway`](Self::oneway), for a request that may be borrowed.
-    #[doc(hidden)]
-    pub async fn oneway_lent<Q: Outbound>(&self, method: &'static MethodDescriptor, request: Q) {
-        let delivery = Arc::<Delivery>::default();
-        delivery.add_to(self.deliveries());
-        let call = async {
-            let mut call = self.begin(method)?;
-            self.dispatch_one(&mut call, request, Some(&delivery)).await
+    pub async fn oneway<Q>(&self, method: &'static MethodDescriptor, request: impl Outbound<Q>)
+    where
+        C: Clone,
+    {
+        let options = self.options.as_deref();
+        let priority = options.map_or(method.priority, |options| options.priority_of(method));
+        let is_ordered = options.is_none_or(|options| !options.is_unordered);
+        let delivery = Delivery::new(
+            self.deliveries(),
+            is_ordered.then(|| (method.service().name, priority)),
+        );
+        let queued = async {
+            let (mut call, mut request) = (self.begin(method)?, Some(request));
+            let mut codec = self.channel.terminal().codec(method.service());
+            let mut is_first = true;
+            while let Some(outbound) = request.take() {
+                let message = call.encode(codec, &outbound)?;
+                // A one-way call carries its outline, so only another codec than protobuf can make it begin again.
+                request = (is_first && codec != Codec::Protobuf).then_some(outbound);
+                match self.queue(&mut call, codec, message, &delivery).await {
+                    Err(status) if request.is_some() && call.may_encode_again(&status, codec) => {
+                        (is_first, codec) =
+                            (false, self.channel.terminal().codec(method.service()));
+                    }
+                    result => return result.map_err(|status| with_advice(method, status)),
+                }
+            }
+            Ok(())
         };
-        if let Err(status) = call.await {
-            observe::oneway_dropped(method.path, &status);
-            delivery.fail(status);
+        if let Err(status) = queued.await {
+            delivery.dropped(method.path, status);
         }
     }
 
+    /// Dispatches a one-way call, and returns when it is queued.
+    async fn queue(
+        &self,
+        call: &mut Outgoing<'_>,
+        codec: Codec,
+        message: Bytes,
+        delivery: &Arc<Delivery>,
+    ) -> Result<()>
+    where
+        C: Clone,
+    {
+        let mut channel = self.channel.clone();
+        if let Some(channel) = (&mut channel as &mut dyn Any).downcast_mut::<Channel>() {
+            channel.flush_on_drop = None;
+        }
+        let request = call.request(codec, Body::one(message));
+        let carried = delivery.carry(
+            request,
+            |request| async move { channel.dispatch(request).await },
+        );
+        call.expiry.run(pin!(carried)).await
+    }
+
     fn begin(&self, method: &'static MethodDescriptor) -> Result<Outgoing<'_>> {
-        let (options, mut sizes) = (self.options.as_deref(), self.channel.size_limits());
+        let (options, mut sizes) = (
+            self.options.as_deref(),
+            self.channel.terminal().size_limits(),
+        );
         let (deadline, parent) = match options {
             Some(options) => {
                 options.check(method, sizes)?;
@@ -298,42 +267,37 @@ impl<C: Dispatch> Client<C> {
         })
     }
 
-    async fn dispatch_one<Q: Outbound>(
+    async fn dispatch_one<Q>(
         &self,
         call: &mut Outgoing<'_>,
-        request: Q,
-        delivery: Option<&Arc<Delivery>>,
+        request: impl Outbound<Q>,
     ) -> Result<(Response, Codec)> {
         let service = call.method.service();
-        let codec = self.channel.codec(service);
+        let codec = self.channel.terminal().codec(service);
         let message = call.encode(codec, &request)?;
-        // A one-way call carries its outline, so only another codec than protobuf can make it begin again.
-        let kept = (codec != Codec::Protobuf || delivery.is_none()).then_some(request);
-        match self.dispatch_message(call, codec, message, delivery).await {
-            Err(status) if call.may_encode_again(&status, codec) => match kept {
-                Some(request) => self.dispatch_again(call, request, delivery).await,
-                None => Err(status),
-            },
+        match self.dispatch_message(call, codec, message).await {
+            Err(status) if call.may_encode_again(&status, codec) => {
+                self.dispatch_again(call, request).await
+            }
             result => Ok((result.map_err(|it| with_advice(call.method, it))?, codec)),
         }
     }
 
     /// Encodes and sends the call again, in the codec that the channel returns now. The server may be
     /// another one than before, so the call carries its outline.
-    async fn dispatch_again<Q: Outbound>(
+    async fn dispatch_again<Q>(
         &self,
         call: &mut Outgoing<'_>,
-        request: Q,
-        delivery: Option<&Arc<Delivery>>,
+        request: impl Outbound<Q>,
     ) -> Result<(Response, Codec)> {
         if call.claimed == Claimed::Method {
             call.claimed = Claimed::MethodAgain;
         }
-        let codec = self.channel.codec(call.method.service());
+        let codec = self.channel.terminal().codec(call.method.service());
         let message = call.encode(codec, &request)?;
         drop(request);
         let response = self
-            .dispatch_message(call, codec, message, delivery)
+            .dispatch_message(call, codec, message)
             .await
             .map_err(|it| with_advice(call.method, it))?;
         Ok((response, codec))
@@ -344,12 +308,8 @@ impl<C: Dispatch> Client<C> {
         call: &mut Outgoing<'_>,
         codec: Codec,
         message: Bytes,
-        delivery: Option<&Arc<Delivery>>,
     ) -> Result<Response> {
-        let mut request = call.request(codec, Body::one(message));
-        if let Some(delivery) = delivery {
-            delivery.attach(&mut request);
-        }
+        let request = call.request(codec, Body::one(message));
         let result = call.expiry.run(pin!(self.channel.dispatch(request))).await;
         call.captured(result)
     }
@@ -358,15 +318,15 @@ impl<C: Dispatch> Client<C> {
     fn stream<Q, E3>(
         &self,
         call: &Outgoing<'_>,
-        first: Option<impl Outbound>,
-        requests: Streaming<Q, E3>,
+        requests: impl OutboundStream<Q, E3>,
     ) -> Result<(Request, Arc<Progress>)>
     where
         Q: Send + 'static,
         E3: CallError,
     {
-        let codec = self.channel.codec(call.method.service());
-        let first = first.map(|it| call.encode(codec, &it)).transpose()?;
+        let codec = self.channel.terminal().codec(call.method.service());
+        let (first, requests) = requests.split();
+        let first = first.map(|first| call.encode(codec, &first)).transpose()?;
         let progress = Arc::new(Progress::default());
         let body = Body::stream(Requests {
             stream: Encoded::new(
@@ -436,13 +396,8 @@ fn read_stream<R: Send + 'static, E2: CallError>(
     answer: Answer,
     progress: Option<Arc<Progress>>,
 ) -> Streaming<R, E2> {
-    let capture = call.capture();
-    let Outgoing {
-        method,
-        limit_bytes,
-        expiry,
-        ..
-    } = call;
+    let (capture, sizes) = (call.capture(), call.response_sizes());
+    let Outgoing { method, expiry, .. } = call;
     let (pending, body) = match answer {
         Answer::Ready(response) => (None, response.body),
         Answer::Pending(pending) => (Some(pending), Body::empty()),
@@ -460,7 +415,7 @@ fn read_stream<R: Send + 'static, E2: CallError>(
         })
     };
     let coding = Coding::of_responses(method);
-    Streaming::from_body(body, codec, limit_bytes, method.path, coding)
+    Streaming::from_body(body, codec, sizes, method.path, coding)
 }
 
 /// One call with its options applied.
@@ -475,9 +430,9 @@ struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
-    fn encode<Q: Outbound>(&self, codec: Codec, request: &Q) -> Result<Bytes> {
+    fn encode<Q>(&self, codec: Codec, request: &impl Outbound<Q>) -> Result<Bytes> {
         request
-            .encode(self.method, codec, self.limit_bytes)
+            .encode_for(self.method, codec, self.limit_bytes)
             .map_err(Status::with_not_accepted)
     }
 
@@ -488,7 +443,13 @@ impl Outgoing<'_> {
             capture.set_trailers(body.take_trailers());
         }
         let path = self.method.path;
-        Coding::of_responses(self.method).decode(message, codec, self.limit_bytes, path)
+        let coding = Coding::of_responses(self.method);
+        Recipient::Caller.decodes(|| coding.decode(message, codec, self.response_sizes(), path))
+    }
+
+    #[inline]
+    const fn response_sizes(&self) -> SizeLimits {
+        self.sizes.max_message_bytes(self.limit_bytes)
     }
 
     #[inline]
@@ -519,6 +480,11 @@ impl Outgoing<'_> {
                 ..Attempt::FIRST
             },
             claimed: self.claimed,
+            state: if options.forwards(method) {
+                CallState::forwarded()
+            } else {
+                CallState::new()
+            },
             ..Request::new(method, codec, body)
         }
     }

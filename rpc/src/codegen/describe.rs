@@ -1,13 +1,13 @@
 //! Constructors of descriptors, for generated code. They run in `const` context. The descriptor types are defined in
-//! [`method`](crate::method).
+//! [`method`](crate::schema).
 
-use std::{marker::PhantomData, sync::OnceLock, time::Duration};
+use std::{marker::PhantomData, time::Duration};
 
-use super::pick::MaybeDetailed;
+use super::trait_probe::MaybeDetailed;
 use crate::{
     call::Coding,
     message::{MESSAGE, Whole, fingerprint},
-    method::{AnyCoding, ErrorDetail, MethodDescriptor, Priority, ServiceDescriptor, Shape},
+    method::{AnyCoding, Cache, ErrorDetail, MethodDescriptor, Priority, ServiceDescriptor, Shape},
     proto::{Describe, Schema},
 };
 
@@ -25,7 +25,7 @@ pub const fn service(
         deprecated: false,
         file_descriptor_set: None,
         compute_fingerprint: fingerprint,
-        fingerprint: OnceLock::new(),
+        cache: Cache::new(),
     }
 }
 
@@ -63,9 +63,6 @@ pub struct Part<E = ((), ())> {
 pub trait Transferable<const WAY: u8, E = (), E2 = ()> {
     /// The description of the type.
     const PART: Part<(E, E2)>;
-
-    /// The same for the request of a method with `#[rpc(no_side_effects)]`. `MethodDescriptor` cannot get a field for this setting.
-    const WITHOUT_EFFECTS: Part<(E, E2)>;
 }
 
 #[diagnostic::do_not_recommend]
@@ -80,17 +77,9 @@ impl<T: Whole<WAY>, const WAY: u8, E: MaybeDetailed, E2: MaybeDetailed> Transfer
         },
         errors: PhantomData,
     };
-
-    const WITHOUT_EFFECTS: Part<(E, E2)> = Part {
-        describe: |schema| {
-            schema.has_no_side_effects = true;
-            T::describe(schema)
-        },
-        ..Self::PART
-    };
 }
 
-/// Lets the compiler infer the errors of a response from constants of `Pick`.
+/// Lets the compiler infer the errors of a response from constants of `TraitProbe`.
 #[must_use]
 pub const fn with_errors<E, E2>(
     _: PhantomData<E>,
@@ -149,6 +138,7 @@ const fn method(
         index: 0,
         shape,
         idempotent: false,
+        no_side_effects: false,
         oneway: false,
         deadline: None,
         priority: Priority::Normal,
@@ -222,6 +212,14 @@ impl MethodDescriptor {
     pub const fn with_idempotent(mut self) -> Self {
         self.idempotent = true;
         self
+    }
+
+    /// Sets the value of `#[rpc(no_side_effects)]`. Such a method is also idempotent.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn without_side_effects(mut self) -> Self {
+        self.no_side_effects = true;
+        self.with_idempotent()
     }
 
     /// Sets the value of `#[rpc(deadline = "..")]`.

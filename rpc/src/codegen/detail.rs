@@ -8,7 +8,7 @@ use crate::{
     agreement::ErrorVariant,
     codec::Codec,
     message::Message,
-    proto::Schema,
+    proto::{Recipient, Schema},
     status::{Detail, Status},
 };
 
@@ -35,7 +35,7 @@ pub trait ErrorMessage: Message {
 
 /// Adds `detail` to `status`. A detail that cannot be encoded is omitted: the code and the message remain.
 #[must_use]
-pub fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> Status {
+pub(super) fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> Status {
     let mut value = BytesMut::new();
     match detail.encode(Codec::Protobuf, &mut value) {
         Ok(()) => status
@@ -51,7 +51,7 @@ pub fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> St
 /// Returns the detail with this type. Returns `None` if the status has no such detail, if another type with the same name wrote the detail,
 /// or if a newer version of the type wrote a detail that this version cannot decode.
 #[must_use]
-pub fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
+pub(super) fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
     if status
         .detail_type(type_url)
         .is_some_and(|it| it != TypeId::of::<T>())
@@ -62,7 +62,7 @@ pub fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
         .details()
         .iter()
         .find(|detail| detail.type_url == type_url)?;
-    T::decode(Codec::Protobuf, detail.value.clone()).ok()
+    Recipient::Caller.decodes(|| T::decode(Codec::Protobuf, detail.value.clone()).ok())
 }
 
 /// Adds the variant of an error to its status, with its label.
@@ -76,7 +76,7 @@ pub fn with_variant<T: ErrorMessage>(status: Status, detail: &T) -> Status {
 pub fn sent_variant<E: 'static, T: ErrorMessage>(status: &Status) -> Option<T> {
     let is_declared = status.is_returned_as::<E>();
     let detail = detail(status, T::TYPE_URL)?;
-    // Released servers and those of other frameworks send no label.
+    // Servers of other frameworks send no label.
     let is_sent = status
         .label()
         .is_none_or(|it| variant_of(&detail).reads(it, is_declared));

@@ -8,8 +8,8 @@ use serde::Serializer;
 use super::describe::{Part, Transferable};
 use crate::proto::{
     DecodeError, FieldType, Input, Schema, WireType,
-    picked::Sendable,
     record::{Sink, field_functions},
+    sendable::{Sendable, Way},
     via::{Put, Via},
 };
 
@@ -21,7 +21,6 @@ use crate::proto::{
 )]
 pub trait Lendable<Slice: ?Sized, const WAY: u8>: Sized {
     const PART: Part;
-    const WITHOUT_EFFECTS: Part;
 
     field_functions!();
 
@@ -31,14 +30,13 @@ pub trait Lendable<Slice: ?Sized, const WAY: u8>: Sized {
 #[diagnostic::do_not_recommend]
 impl<T, Slice: ?Sized, const WAY: u8> Lendable<Slice, WAY> for T
 where
-    T: Sendable<WAY, Via: Put<Slice>> + Transferable<WAY>,
+    T: Sendable<Way<WAY>, Via: Put<Slice>> + Transferable<WAY>,
 {
     const PART: Part = <T as Transferable<WAY>>::PART;
-    const WITHOUT_EFFECTS: Part = <T as Transferable<WAY>>::WITHOUT_EFFECTS;
 
-    type Via = <T as Sendable<WAY>>::Via;
+    type Via = <T as Sendable<Way<WAY>>>::Via;
 
     fn emit_slice<O: Sink>(value: &Slice, tag: u32, sink: &mut O) {
-        <T as Sendable<WAY>>::emit_borrowed(value, tag, sink);
+        <T as Sendable<Way<WAY>>>::emit_borrowed(value, tag, sink);
     }
 }

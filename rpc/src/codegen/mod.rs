@@ -1,60 +1,58 @@
 //! Items that generated code uses. They are not part of the public interface and change together with the macros, in the same release.
 
 mod alias;
-mod beside;
 mod describe;
 mod detail;
 mod lendable;
-mod pick;
+mod stream_arguments;
+mod trait_probe;
 
-pub use std::{
-    clone::Clone,
-    convert::Into,
-    future::Future,
-    marker::Send,
-    option::Option::{self, None, Some},
-    primitive::{bool, str, u32, usize},
-    result::Result as StdResult,
-    string::String,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+// A crate without `std` can still declare messages.
+pub use std::{string::String, sync::Arc};
+// These short paths keep each signature of an expansion on one line.
+pub use std::{future::Future, marker::Send};
 
 pub use bytes::{Bytes, BytesMut};
-pub use prost;
 pub use serde;
 
 pub use self::{
     alias::{Borrowed, Returned},
-    beside::{unwrap_items, wrap_items},
-    describe::{Part, Parts, Transferable, methods, oneway, service, with_errors},
-    detail::{
-        Detailed, ErrorMessage, detail, other_status, sent_variant, with_detail, with_variant,
-    },
+    describe::{Parts, Transferable, methods, oneway, service, with_errors},
+    detail::{Detailed, ErrorMessage, other_status, sent_variant, with_variant},
     lendable::Lendable,
-    pick::{MaybeDetailed, Otherwise, Pick},
+    stream_arguments::{unwrap_items, wrap_items},
+    trait_probe::{Otherwise, Printed, TraitProbe},
 };
 pub use crate::{
     __method as of, __whole as whole,
-    call::{Codec, Context, ErrorOfCall, Fallible, Request, Response, Streaming},
-    client::{CallOptions, Client},
+    call::{
+        Request, Response,
+        context::Context,
+        error::{ErrorOfCall, Fallible},
+        payload::Streaming,
+    },
+    client::{Client, options::CallOptions, outbound::ByReference},
     code::Code,
+    codec::Codec,
     dispatch::{Channel, Dispatch},
     message::{
-        Arguments, BOXED, Layout, Lent, MESSAGE, Message, decode, decode_single, describe_single,
-        encode, encode_single, other_bytes,
+        codec::{Message, decode, encode, other_bytes, variant_bytes},
+        lent::{Layout, Lent},
+        single::{decode_single, describe_single, encode_single},
+        whole::{BOXED, MESSAGE},
     },
-    method::{Fingerprint, MethodDescriptor, Priority, ServiceDescriptor, Shape},
+    method::{MethodDescriptor, Priority, ServiceDescriptor, Shape},
     proto::{
-        self, Choice, DecodeError, Field, FieldInfo, FieldType, Fields, Input, Key, Note,
-        NumberInfo, Numbered, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo,
-        VariantPayload, WireType, convert,
-        field::{self, Plain, describe as describe_value, put_nested},
-        picked::{NEVER, PLAIN, PRESENT, PROST, SERDE, Sendable},
-        prost_field, record, serial,
+        Choice, DecodeError, FieldInfo, FieldType, Fields, Input, Note, NumberInfo, Numbered,
+        Output, Reserved, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo,
+        VariantPayload, WireType, absent_message, check_number, convert,
+        field::{Plain, describe as describe_value, put_nested},
+        merge_choice, merge_message, numbered, prost_field, put_message, record,
+        sendable::{NEVER, PLAIN, PRESENT, PROST, SERDE, Sendable, Way},
+        serial, take_choice, take_message, unchanged,
     },
-    server::{Call, Server, Service},
-    status::{Result, Status},
+    server::{Server, Service, shape::Call},
+    status::error::{Result, Status},
 };
 
 /// Result of a service for one call. The name is short because it occurs in every expansion.

@@ -1,26 +1,26 @@
-//! [`Destination`]: the account of one-way calls and the changes of state that all handles share.
+//! [`Destination`]: the end of a channel, with the changes of state that all its handles share.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    any::Any,
+    collections::VecDeque,
     fmt, iter,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use futures_util::{future::select_all, stream};
 use tokio::sync::Notify;
 
-use super::{events::Events, queue::Queue, state::ChannelState};
-use crate::{
-    method::Priority,
-    platform::{lock, timeout, until},
-    status::Status,
-};
+use super::{events::Events, state::ChannelState};
+use crate::platform::{lock, timeout, until};
 
 /// The connection, server, key or group to which a channel leads.
 ///
 /// All channels with the same destination [flush](crate::Channel::flush) the same one-way calls. Middleware
-/// only passes this value on, in [`Dispatch::destination`](crate::Dispatch::destination).
+/// only passes this value on, in [`Terminal::destination`](crate::Terminal::destination).
 #[derive(Clone, Default)]
 pub struct Destination(Arc<Node>);
 
@@ -30,8 +30,10 @@ struct Node {
     /// and a member to a group.
     parent: OnceLock<Destination>,
     is_one_of_many: bool,
-    account: Mutex<Account>,
-    settled: Notify,
+    /// The account of one-way calls. Its type belongs to a higher floor.
+    attachment: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// Whether this is a connection that takes no new calls.
+    refuses_calls: AtomicBool,
     changed: Notify,
     closing: Notify,
     subscribers: Mutex<Vec<Weak<Self>>>,
@@ -39,36 +41,10 @@ struct Node {
     unread: Option<Mutex<VecDeque<ChannelState>>>,
 }
 
-/// The one-way calls to a destination.
-#[derive(Default)]
-pub(crate) struct Account {
-    /// Number of the next call.
-    next: u64,
-    in_flight: BTreeSet<u64>,
-    pub(super) failed: u64,
-    /// Value of `failed` at the end of the last flush through any handle.
-    pub(super) reported: u64,
-    pub(super) last_failure: Option<Status>,
-    /// Size of the calls that their callers have left before a transport took them.
-    pub(crate) backlog_bytes: usize,
-    /// Whether the transport has taken none of those calls since the last one began to wait.
-    pub(crate) is_stalled: bool,
-    /// The queue of each service and priority.
-    queues: Vec<((&'static str, Priority), SharedQueue)>,
-    /// Whether this is a connection whose server has announced its end, and whether it takes no new calls for any reason.
-    pub(crate) has_drained: bool,
-    pub(crate) refuses_calls: bool,
-}
-
-pub(crate) type SharedQueue = Arc<Mutex<Queue<Route>>>;
-
-/// The destination of a connection, as the identity of that connection.
-#[derive(Clone)]
-pub(crate) struct Route(pub(crate) Destination);
-
-impl PartialEq for Route {
+/// A destination is equal only to its clones.
+impl PartialEq for Destination {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0.0, &other.0.0)
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
@@ -130,7 +106,7 @@ impl Destination {
         .await;
     }
 
-    pub(super) fn with_parents(&self) -> impl Iterator<Item = &Self> {
+    pub(crate) fn with_parents(&self) -> impl Iterator<Item = &Self> + Clone {
         iter::successors(Some(self), |it| it.0.parent.get())
     }
 
@@ -206,68 +182,25 @@ impl Destination {
         (!is_known && before != *last).then_some(now)
     }
 
-    pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
-        lock(&self.0.account)
+    /// Returns the value that a higher floor keeps for this destination. All callers must name the same type.
+    pub(crate) fn attachment<T: Any + Default + Send + Sync>(&self) -> &T {
+        let value = self.0.attachment.get_or_init(|| Box::new(T::default()));
+        value
+            .downcast_ref()
+            .expect("only one-way calls attach a value")
     }
 
-    /// Returns the queue that orders one-way calls. Services have separate queues, because they can use different transports.
-    pub(crate) fn queue(&self, service: &'static str, priority: Priority) -> SharedQueue {
-        let (queues, key) = (&mut self.account().queues, (service, priority));
-        let at = queues.iter().position(|it| it.0 == key).unwrap_or_else(|| {
-            queues.push((key, Arc::default()));
-            queues.len() - 1
-        });
-        Arc::clone(&queues[at].1)
+    pub(super) fn refuse_calls(&self) {
+        self.0.refuses_calls.store(true, Ordering::SeqCst);
     }
 
-    /// Enters a one-way call here and in all larger destinations, unless `entries` has them.
-    pub(crate) fn begin(&self, entries: &mut Vec<(Self, u64)>) {
-        for this in self.with_parents() {
-            if !entries
-                .iter()
-                .any(|(known, _)| Arc::ptr_eq(&known.0, &this.0))
-            {
-                let account = &mut *this.account();
-                account.in_flight.insert(account.next);
-                entries.push((this.clone(), account.next));
-                account.next += 1;
-            }
-        }
-    }
-
-    pub(crate) fn end(&self, number: u64, failure: Option<&Status>) {
-        let mut account = self.account();
-        account.in_flight.remove(&number);
-        if let Some(status) = failure {
-            account.failed += 1;
-            account.last_failure = Some(status.clone());
-        }
-        drop(account);
-        self.0.settled.notify_waiters();
-    }
-
-    /// Waits for the one-way calls that have begun so far.
-    pub(super) async fn settled(&self) {
-        let end = self.account().next;
-        until(&self.0.settled, || {
-            self.account()
-                .in_flight
-                .range(..end)
-                .next()
-                .is_none()
-                .then_some(())
-        })
-        .await;
+    pub(crate) fn refuses_calls(&self) -> bool {
+        self.0.refuses_calls.load(Ordering::SeqCst)
     }
 
     /// Returns whether a handle, a call or a connection refers to this destination.
     pub(crate) fn is_used(&self) -> bool {
         Arc::strong_count(&self.0) > 1
-    }
-
-    pub(crate) fn has_unreported_failure(&self) -> bool {
-        let account = self.account();
-        account.failed > account.reported
     }
 }
 

@@ -36,20 +36,16 @@ impl Lifecycle {
 
     /// Reports an observation, and returns whether it has changed the phase.
     pub(crate) fn enter(&self, next: Phase) -> bool {
-        let (drains, closes) = (
-            matches!(next, Phase::Draining(_)),
-            matches!(next, Phase::Closed(_)),
-        );
+        let refuses_calls = matches!(next, Phase::Draining(_) | Phase::Closed(_));
         let mut phase = lock(&self.phase);
         let has_changed = phase.enter(next);
         self.is_ready
             .store(matches!(*phase, Phase::Ready), Ordering::Release);
         drop(phase);
         if has_changed {
-            let mut account = self.destination.account();
-            account.has_drained |= drains;
-            account.refuses_calls |= drains || closes;
-            drop(account);
+            if refuses_calls {
+                self.destination.refuse_calls();
+            }
             self.destination.publish(None);
         }
         has_changed

@@ -3,17 +3,22 @@
 
 mod destination;
 mod events;
-mod flush;
+
+mod health;
 mod lifecycle;
 mod phase;
-mod queue;
+
 mod state;
 
 pub use destination::Destination;
-pub(crate) use destination::{Route, SharedQueue};
+
 pub use events::Events;
-pub(crate) use flush::Deliveries;
+
+pub(crate) use health::Answer;
+pub(crate) use health::{
+    Counts, Ejection, Health, Monitored, Surroundings, Tick, Timings, monitor,
+};
 pub(crate) use lifecycle::Lifecycle;
 pub(crate) use phase::Phase;
-pub(crate) use queue::Obstacle;
+
 pub use state::{ChannelState, NetworkPath};

@@ -34,7 +34,7 @@ pub enum ChannelState {
     /// The program has closed the channel.
     Closed,
     /// The transport or a layer does not implement
-    /// [`channel_state`](crate::Dispatch::channel_state).
+    /// [`channel_state`](crate::Terminal::channel_state).
     Unknown,
 }
 

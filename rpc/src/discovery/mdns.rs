@@ -12,6 +12,7 @@ use iroh::{
     EndpointAddr, EndpointId,
     address_lookup::{EndpointData, EndpointInfo},
 };
+use netdev::Interface;
 use swarm_discovery::{Discoverer, DropGuard, IpClass, Peer};
 use tokio::{
     runtime::Handle,
@@ -29,7 +30,7 @@ use crate::{
 
 /// Estimated memory of the cached announcements, enough for about 10,000 servers. Beyond it, the cache is
 /// emptied, and fills again with the servers that still announce themselves.
-pub const MAX_CACHE_BYTES: usize = 32 << 20;
+pub(super) const MAX_CACHE_BYTES: usize = 32 << 20;
 
 #[derive(Debug)]
 pub(super) struct Mdns {
@@ -75,7 +76,8 @@ impl Mdns {
                         scans.reset_immediately();
                     }
                 }
-                announce(&library, &own.borrow_and_update());
+                let data = own.borrow_and_update().clone();
+                announce(&library, &data, &interfaces().await);
             }
         });
         Ok(Self {
@@ -157,9 +159,7 @@ fn listen(key: EndpointId, cache: &watch::Sender<Cache>) -> Result<(DropGuard, A
 
 /// Tells the library about all interfaces with multicast. It would use only that of the default route, which a VPN takes over.
 async fn join_interfaces(library: &DropGuard, joined: &mut BTreeSet<Ipv4Addr>) {
-    let interfaces = spawn_blocking(netdev::get_interfaces)
-        .await
-        .unwrap_or_default();
+    let interfaces = interfaces().await;
     let usable = interfaces
         .iter()
         .filter(|it| it.is_up() && it.is_multicast());
@@ -173,10 +173,15 @@ async fn join_interfaces(library: &DropGuard, joined: &mut BTreeSet<Ipv4Addr>) {
     *joined = current;
 }
 
-fn announce(library: &DropGuard, own: &EndpointData) {
+async fn interfaces() -> Vec<Interface> {
+    spawn_blocking(netdev::get_interfaces)
+        .await
+        .unwrap_or_default()
+}
+
+fn announce(library: &DropGuard, own: &EndpointData, interfaces: &[Interface]) {
     library.remove_all();
-    let mut addresses = Vec::from_iter(own.ip_addrs());
-    addresses.sort_by_key(|it| it.port());
+    let addresses = announced(own.ip_addrs().copied().collect(), interfaces);
     for same in addresses.chunk_by(|one, other| one.port() == other.port()) {
         library.add(same[0].port(), same.iter().map(|it| it.ip()).collect());
     }
@@ -186,6 +191,57 @@ fn announce(library: &DropGuard, own: &EndpointData) {
     }
 }
 
+/// Returns the addresses that fit into an announcement, by their ports.
+fn announced(mut addresses: Vec<SocketAddr>, interfaces: &[Interface]) -> Vec<SocketAddr> {
+    // The first address of each interface and family precedes all second ones, and the interface of the default route precedes the others.
+    addresses.sort_by_cached_key(|address| {
+        let rank = interfaces.iter().find_map(|interface| {
+            let mut same_family = interface
+                .ip_addrs()
+                .into_iter()
+                .filter(|ip| ip.is_ipv4() == address.is_ipv4());
+            Some((
+                same_family.position(|ip| ip == address.ip())?,
+                !interface.default,
+                !interface.is_physical(),
+            ))
+        });
+        (rank.is_none(), rank, address.is_ipv6())
+    });
+    addresses.truncate(MAX_ADDRESSES);
+    addresses.sort_by_key(|it| it.port());
+    addresses
+}
+
+/// Maximum number of announced addresses. An announcement must fit into one packet (RFC 6762, section 17), and the library reads
+/// 1472 bytes of it.
+const MAX_ADDRESSES: usize = 16;
+
 const USER_DATA: &str = "user-data";
 /// Time after which a new interface is used.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_addresses_of_one_interface_do_not_crowd_out_another() {
+        let interface = |net: u8, count: u8| Interface {
+            ipv4: (1..=count)
+                .map(|host| format!("10.{net}.0.{host}/24").parse().unwrap())
+                .collect(),
+            ..Interface::dummy()
+        };
+        let interfaces = [interface(1, 200), interface(2, 1)];
+        let all = Vec::from_iter(
+            interfaces
+                .iter()
+                .flat_map(Interface::ip_addrs)
+                .map(|ip| (ip, 7).into()),
+        );
+        let chosen = announced(all.clone(), &interfaces);
+        assert_eq!(chosen.len(), MAX_ADDRESSES);
+        assert!(chosen.contains(&all[0]) && chosen.contains(&all[200]));
+    }
+}

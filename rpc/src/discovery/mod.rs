@@ -9,6 +9,5 @@ mod mdns;
 mod servers;
 mod services;
 
-pub use mdns::MAX_CACHE_BYTES;
 pub(crate) use servers::Lookup;
-pub use servers::{Announcement, MAX_SERVERS, discover};
+pub use servers::{Announcement, discover};

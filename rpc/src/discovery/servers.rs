@@ -35,7 +35,7 @@ use crate::{
 ///
 /// `accept` decides which keys are listed. Being on the same network proves nothing, so compare the
 /// key with those that you trust. Malformed announcements are left out with a warning, and so are
-/// servers beyond [`MAX_SERVERS`].
+/// servers beyond 4096.
 ///
 /// # Errors
 /// Returns `UNAVAILABLE` if this host cannot use multicast.
@@ -91,7 +91,7 @@ pub async fn discover(
 }
 
 /// Maximum number of servers that [`discover`] lists.
-pub const MAX_SERVERS: usize = 4096;
+pub(super) const MAX_SERVERS: usize = 4096;
 
 /// A server on the local network. It is displayed as its ticket, so `connect` and `Group` accept it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -137,14 +137,19 @@ impl Inspect for Answers {
             })
             .collect()
         };
-        let limits = journal
-            .gauges()
-            .into_iter()
-            .map(|(name, (used, limit))| Limit {
-                name: name.to_owned(),
-                used: used as u64,
-                limit: limit as u64,
-            });
+        // Each transport reports the total of memory that they share.
+        let mut gauges = journal.gauges();
+        let is_total = |name: &str| name == crate::call::Total::SETTING;
+        let mut totals = 0;
+        gauges.retain(|(name, _)| {
+            totals += usize::from(is_total(name));
+            !is_total(name) || totals == 1
+        });
+        let limits = gauges.into_iter().map(|(name, (used, limit))| Limit {
+            name: name.to_owned(),
+            used: used as u64,
+            limit: limit as u64,
+        });
         Ok(Overview {
             disconnects: latest(&journal.disconnects),
             refusals: latest(&journal.refusals),
@@ -260,4 +265,4 @@ fn contains(text: &str, part: &str) -> bool {
 }
 
 /// Maximum number of connections or calls in one answer.
-pub const MAX_PAGE_SIZE: u32 = 1000;
+pub(super) const MAX_PAGE_SIZE: u32 = 1000;

@@ -13,7 +13,6 @@ mod answers;
 )]
 mod api;
 
-pub use answers::MAX_PAGE_SIZE;
 pub use api::{
     Call, Calls, Connection, Connections, Incident, Inspect, InspectClient, InspectService, Limit,
     Overview, Query,

@@ -20,8 +20,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES};
 use crate::{
-    admission::Accounts,
-    admission::{Account, Charge, Exceeded},
+    admission::{Caller, Exceeded, Held},
+    call::{Charge, Intake},
     observe::LogLimiter,
     platform::lock,
     status::Status,
@@ -68,9 +68,10 @@ struct Inner {
     /// Number of streams for which the connection's receive window has room.
     window_streams: AtomicUsize,
     make_room: Box<dyn Fn(usize) + Send + Sync>,
-    /// Share of the peer in the limits of the whole server. `None` for clients.
-    inbound_account: Option<Arc<Account>>,
-    unread_account: Option<Arc<Account>>,
+    /// The peer, if this side serves it.
+    caller: Option<Arc<Caller>>,
+    /// Whether the streams carry the peer's calls, and not the responses to calls of this side.
+    is_server: bool,
     queued_bytes: AtomicUsize,
     peak_bytes: AtomicUsize,
     /// Number of lanes with frames that they cannot write.
@@ -90,14 +91,13 @@ impl Budget {
     /// The client continues to write `max_stalled` stalled large messages without a share of the budget. A message also stalls if the path
     /// is slow. More of them would then fill the connection's window with their beginnings, and no message could be completed.
     ///
-    /// If this side also serves the peer, incomplete responses count towards the peer's `accounts`.
+    /// If this side also serves the peer, incomplete responses count towards the memory of that `caller`.
     pub(super) fn new(
         max_stalled: usize,
-        accounts: Option<&Accounts>,
+        caller: Option<Arc<Caller>>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        let inbound = accounts.map(|it| Arc::clone(&it.inbound_bytes));
-        Self::with(max_stalled, inbound, None, make_room)
+        Self::with(max_stalled, caller, false, make_room)
     }
 
     /// Creates the budget of a client without a connection.
@@ -108,19 +108,16 @@ impl Budget {
 
     /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
     pub(super) fn of_server(
-        accounts: Option<&Accounts>,
+        caller: Arc<Caller>,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
-        let (inbound, unread) = accounts
-            .map(|it| (Arc::clone(&it.inbound_bytes), Arc::clone(&it.unread_bytes)))
-            .unzip();
-        Self::with(Semaphore::MAX_PERMITS, inbound, unread, make_room)
+        Self::with(Semaphore::MAX_PERMITS, Some(caller), true, make_room)
     }
 
     fn with(
         max_stalled: usize,
-        inbound_account: Option<Arc<Account>>,
-        unread_account: Option<Arc<Account>>,
+        caller: Option<Arc<Caller>>,
+        is_server: bool,
         make_room: impl Fn(usize) + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(Inner {
@@ -133,8 +130,8 @@ impl Budget {
             streams: AtomicUsize::new(0),
             window_streams: AtomicUsize::new(0),
             make_room: Box::new(make_room),
-            inbound_account,
-            unread_account,
+            caller,
+            is_server,
             queued_bytes: AtomicUsize::new(0),
             peak_bytes: AtomicUsize::new(0),
             blocked_lanes: AtomicUsize::new(0),
@@ -201,26 +198,27 @@ impl Budget {
         &self.0.read_bytes
     }
 
-    /// Returns an empty charge for the bytes of a large message that arrives, if the server limits their total.
-    pub(super) fn inbound_charge(&self) -> Option<Charge> {
-        self.0.inbound_account.clone().map(Charge::new)
+    /// Returns the meter for the responses to a call, if this side also serves the peer.
+    pub(super) fn intake_of_responses(&self) -> Option<Intake> {
+        let caller = self.0.caller.as_ref()?;
+        Some(Intake::of_responses(Charge::new(caller.memory(), false)))
     }
 
     /// Returns whether the server limits the total of unread responses.
     pub(super) fn limits_unread(&self) -> bool {
-        self.0.unread_account.is_some()
+        self.0.is_server
     }
 
     /// Charges the bytes of a response that the peer does not read.
     ///
     /// # Errors
     /// All unread responses of the server together would exceed their limit. This is logged.
-    pub(super) fn charge_unread(&self, bytes: usize) -> Result<Option<Charge>, Exceeded> {
+    pub(super) fn charge_unread(&self, bytes: usize) -> Result<Option<Held>, Exceeded> {
         static REFUSED: LogLimiter = LogLimiter::new();
-        let Some(account) = &self.0.unread_account else {
+        let Some(caller) = self.0.caller.as_ref().filter(|_| self.0.is_server) else {
             return Ok(None);
         };
-        let mut charge = Charge::new(Arc::clone(account));
+        let mut charge = caller.hold_unread();
         if let Err(Exceeded(limit)) = charge.set(bytes) {
             if let Some(left_out) = REFUSED.permit() {
                 tracing::warn!(
@@ -243,7 +241,7 @@ impl Budget {
         &self,
         bytes: usize,
         room: impl Future<Output = T>,
-    ) -> Result<(T, Option<Charge>), Exceeded> {
+    ) -> Result<(T, Option<Held>), Exceeded> {
         let mut room = pin!(room);
         tokio::select! {
             biased;
@@ -367,14 +365,6 @@ impl fmt::Debug for Inner {
             .field("queued_bytes", &self.queued_bytes)
             .finish_non_exhaustive()
     }
-}
-
-/// Returns the status of a call whose message does not fit into the memory that the server has for incomplete messages.
-pub(super) fn inbound_exceeded(Exceeded(limit): Exceeded) -> Status {
-    Status::resource_exhausted(format!(
-        "the server has no room for another large message of this peer: all peers share {limit} bytes for incomplete messages \
-         (`IrohServer::max_inbound_bytes`, `--max-buffer-bytes` of a tunnel)"
-    ))
 }
 
 /// Returns the status of a call whose response the client does not read.

@@ -8,22 +8,21 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
 
-use super::budget::{Budget, inbound_exceeded};
+use super::budget::Budget;
+use crate::call::{Amount, Part};
 use crate::{
-    admission::Charge,
     call::{
-        Body, BodyStream, Compressed, Compression, Encoding, Method, Request, Response, check_size,
-        encoding,
+        Body, BodyStream, Compressed, Compression, Encoding, Intake, Method, Request, Response,
+        check_size, encoding,
     },
     dispatch::Dispatch,
     metadata::Metadata,
-    platform::lock,
     proto::encoded_limit_bytes,
     size_limits::SizeLimits,
     status::{Result, Status},
@@ -38,7 +37,7 @@ pub(super) fn is_wanted(request: &Request) -> bool {
         .is_some_and(|it| it.requests.encoding().is_some() || !it.accepted.is_empty())
 }
 
-/// Returns whether a request that has arrived needs [`Served`].
+/// Returns whether a request that has arrived needs [`serve`].
 #[inline]
 pub(super) fn is_announced(metadata: &Metadata) -> bool {
     !metadata.is_empty() && metadata.get(ACCEPTED).is_some()
@@ -62,7 +61,7 @@ pub(super) async fn call(
     if known.is_empty() || !add(&mut request.metadata, ACCEPTED, accepted, request.sizes) {
         return server.dispatch(request).await;
     }
-    let messages = Messages::new(&request, compression, request.sizes.message_bytes(), budget);
+    let messages = Messages::new(&request, compression, request.sizes.message_bytes());
     if let Some(encoding) = messages
         .compression
         .requests
@@ -76,77 +75,79 @@ pub(super) async fn call(
         )
     {
         let this = Arc::clone(&messages);
-        request.body = map(request.body, None, move |it| {
-            this.pack(&this.compression.requests, encoding, &it)
+        request.body = map(request.body, None, move |message, _| {
+            this.pack(&this.compression.requests, encoding, &message)
         })
         .map_err(Status::with_not_accepted)?;
     }
     let mut response = server.dispatch(request).await?;
     if let Some(encoding) = take_encoding(&mut response.metadata)? {
         messages.compression.responses.set_encoding(Some(encoding));
-        response.body = map(response.body, Some(Arc::clone(&messages)), move |it| {
-            messages.unpack(&messages.compression.responses, encoding, &it)
-        })?;
+        response.body = map(
+            response.body,
+            budget.intake_of_responses(),
+            move |message, intake| {
+                messages.unpack(&messages.compression.responses, encoding, &message, intake)
+            },
+        )?;
     }
     Ok(response)
 }
 
-/// The services of a connection, for a call with compression.
-pub(super) struct Served<D>(pub(super) Arc<D>, pub(super) Budget);
-
-impl<D: Dispatch> Dispatch for Served<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
-        let sizes = request.sizes;
-        let encoding = take_encoding(&mut request.metadata).map_err(Status::with_not_accepted)?;
-        let accepted = encoding::listed(
-            request
-                .metadata
-                .get(ACCEPTED)
-                .unwrap_or_default()
-                .as_bytes(),
-            Encoding::ALL,
-        )
-        .collect();
-        request.metadata.remove(ACCEPTED);
-        let compression = Arc::clone(
-            request
-                .compression
-                .insert(Arc::new(Compression::received(encoding, accepted))),
-        );
-        let limit_bytes = request
-            .method
-            .descriptor()
-            .map_or_else(|| sizes.message_bytes(), |it| it.limit_within(sizes));
-        let messages = Messages::new(&request, compression, limit_bytes, &self.1);
-        if let Some(encoding) = encoding {
-            let is_stream = request
-                .method
-                .descriptor()
-                .is_none_or(|it| it.shape.client_streams());
-            // A stream decompresses nothing before the layers have admitted the call.
-            let this = Arc::clone(&messages);
-            request.body = Body::stream(Mapped(
-                request.body,
-                move |it| this.unpack(&this.compression.requests, encoding, &it),
-                is_stream.then(|| Arc::clone(&messages)),
-            ));
-        }
-        let mut response = self.0.dispatch(request).await?;
-        response.metadata.remove(ENCODING);
-        if let Some(encoding) = messages.compression.response_encoding()
-            && add(
-                &mut response.metadata,
-                ENCODING,
-                encoding.name(),
-                sizes.of_responses(),
-            )
-        {
-            response.body = map(response.body, None, move |it| {
-                messages.pack(&messages.compression.responses, encoding, &it)
-            })?;
-        }
-        Ok(response)
+/// Serves a call with compression. `intake` is charged with the decompressed requests.
+pub(super) async fn serve<D: Dispatch>(
+    services: Arc<D>,
+    intake: Intake,
+    mut request: Request,
+) -> Result<Response> {
+    let sizes = request.sizes;
+    let encoding = take_encoding(&mut request.metadata).map_err(Status::with_not_accepted)?;
+    let accepted = encoding::listed(
+        request
+            .metadata
+            .get(ACCEPTED)
+            .unwrap_or_default()
+            .as_bytes(),
+        Encoding::ALL,
+    )
+    .collect();
+    request.metadata.remove(ACCEPTED);
+    let compression = Arc::clone(
+        request
+            .compression
+            .insert(Arc::new(Compression::received(encoding, accepted))),
+    );
+    let limit_bytes = request
+        .method
+        .descriptor()
+        .map_or_else(|| sizes.message_bytes(), |it| it.limit_within(sizes));
+    let messages = Messages::new(&request, compression, limit_bytes);
+    if let Some(encoding) = encoding {
+        // A stream decompresses nothing before the layers have admitted the call.
+        let this = Arc::clone(&messages);
+        request.body = Body::stream(Mapped(
+            request.body,
+            move |message: Bytes, intake: Option<&mut Intake>| {
+                this.unpack(&this.compression.requests, encoding, &message, intake)
+            },
+            Some(intake),
+        ));
     }
+    let mut response = services.dispatch(request).await?;
+    response.metadata.remove(ENCODING);
+    if let Some(encoding) = messages.compression.response_encoding()
+        && add(
+            &mut response.metadata,
+            ENCODING,
+            encoding.name(),
+            sizes.of_responses(),
+        )
+    {
+        response.body = map(response.body, None, move |message, _| {
+            messages.pack(&messages.compression.responses, encoding, &message)
+        })?;
+    }
+    Ok(response)
 }
 
 /// Converts the messages of one call.
@@ -155,8 +156,6 @@ struct Messages {
     compression: Arc<Compression>,
     max_sent_bytes: usize,
     max_received_bytes: usize,
-    /// Covers the last decompressed message, which has cost its sender almost nothing, until the reader of a stream waits for the next.
-    charge: Mutex<Option<Charge>>,
 }
 
 impl Messages {
@@ -164,20 +163,18 @@ impl Messages {
         request: &Request,
         compression: Arc<Compression>,
         max_received_bytes: usize,
-        budget: &Budget,
     ) -> Arc<Self> {
         Arc::new(Self {
             method: request.method.clone(),
             compression,
             max_sent_bytes: request.sizes.message_bytes(),
             max_received_bytes,
-            charge: budget.inbound_charge().into(),
         })
     }
 
     fn pack(&self, direction: &Compressed, encoding: Encoding, message: &[u8]) -> Result<Bytes> {
         check_size(message.len(), self.max_sent_bytes, self.method.path())?;
-        let compressed = encoding.compress_as(direction.wish(), message, self.max_sent_bytes)?;
+        let compressed = encoding.compress_as(direction.choice(), message, self.max_sent_bytes)?;
         Ok([
             &[compressed.is_some().into()],
             compressed.as_deref().unwrap_or(message),
@@ -186,20 +183,29 @@ impl Messages {
         .into())
     }
 
-    fn unpack(&self, direction: &Compressed, encoding: Encoding, packed: &Bytes) -> Result<Bytes> {
+    fn unpack(
+        &self,
+        direction: &Compressed,
+        encoding: Encoding,
+        packed: &Bytes,
+        mut intake: Option<&mut Intake>,
+    ) -> Result<Bytes> {
         let path = self.method.path();
         let message = match packed.split_first() {
             Some((0, _)) => packed.slice(1..),
             Some((1, rest)) => {
-                let message = encoding.decompress(
-                    rest,
-                    encoded_limit_bytes(self.max_received_bytes),
-                    path,
-                )?;
-                if let Some(charge) = &mut *lock(&self.charge) {
-                    charge.set(message.len()).map_err(inbound_exceeded)?;
+                let reserve = |bytes| match &mut intake {
+                    Some(intake) => intake.reserve(bytes),
+                    None => Ok(()),
+                };
+                let limit_bytes = encoded_limit_bytes(self.max_received_bytes);
+                let message = encoding
+                    .decompress(rest, limit_bytes, path, reserve)?
+                    .into();
+                match intake {
+                    Some(intake) => intake.deliver(message)?,
+                    None => message,
                 }
-                message.into()
             }
             _ => {
                 return Err(Status::internal(format!(
@@ -241,30 +247,27 @@ fn take_encoding(metadata: &mut Metadata) -> Result<Option<Encoding>> {
 /// Converts each message. A single message stays one, so that it can use a lane.
 fn map(
     mut body: Body,
-    charged: Option<Arc<Messages>>,
-    convert: impl Fn(Bytes) -> Result<Bytes> + Send + Unpin + 'static,
+    mut intake: Option<Intake>,
+    convert: impl Fn(Bytes, Option<&mut Intake>) -> Result<Bytes> + Send + Unpin + 'static,
 ) -> Result<Body> {
     Ok(match body.take_one() {
-        Some(message) => Body::one_with(convert(message)?, body.take_trailers()),
-        None => Body::stream(Mapped(body, convert, charged)),
+        Some(message) => Body::one_with(convert(message, intake.as_mut())?, body.take_trailers()),
+        None => Body::stream(Mapped(body, convert, intake)),
     })
 }
 
-/// A body, the conversion of its messages, and the call to which they are charged.
-struct Mapped<F>(Body, F, Option<Arc<Messages>>);
+/// A body, the conversion of its messages, and the meter of the converted messages.
+struct Mapped<F>(Body, F, Option<Intake>);
 
-impl<F: Fn(Bytes) -> Result<Bytes> + Send + Unpin> BodyStream for Mapped<F> {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        if let Some(messages) = &self.2
-            && let Some(charge) = &mut *lock(&messages.charge)
-        {
-            charge.set(0).map_err(inbound_exceeded)?;
+impl<F: Fn(Bytes, Option<&mut Intake>) -> Result<Bytes> + Send + Unpin> BodyStream for Mapped<F> {
+    fn poll_part(mut self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
+        let Self(body, convert, intake) = &mut *self;
+        if let Some(intake) = intake {
+            intake.advance();
         }
-        self.0.poll_next(cx).map(|it| Some(it?.and_then(&self.1)))
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.0.take_trailers()
+        let next = std::task::ready!(body.poll_next(cx));
+        let next = next.map(|message| convert(message?, intake.as_mut()));
+        Poll::Ready(Part::or_end(next, || body.take_trailers()))
     }
 }
 

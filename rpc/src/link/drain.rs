@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use crate::platform::Instant;
 
 /// Signal to shut down: `None` while the server runs, then the time until which calls in flight may continue.
-pub type Drain = watch::Receiver<Option<Instant>>;
+pub(crate) type Drain = watch::Receiver<Option<Instant>>;
 
 /// Resolves when the shutdown begins, with the time until which calls in flight may continue.
 pub(crate) async fn drain_begins(drain: &mut Drain) -> Instant {

@@ -262,7 +262,7 @@ pub enum CloseCode {
 
 /// Application error code with which a server closes the connection of a peer that may not call any method. Calls without an answer were
 /// never begun.
-pub const UNKNOWN_PEER_CODE: u32 = 6;
+pub(crate) const UNKNOWN_PEER_CODE: u32 = 6;
 
 /// A server that refuses a connection closes it with the sum of this number and a status code.
 pub(crate) const REFUSED_CODE: u32 = 256;

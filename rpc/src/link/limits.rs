@@ -20,7 +20,7 @@ pub const MAX_LANES_PER_CONNECTION: usize = 2 * MAX_LANES * Priority::ALL.len();
 /// Up to this number of streams can be full and unread, because their handlers do not read them, without taking window space from the
 /// other calls of the connection. The streams of a far connection are eight times as large. The room for further
 /// streams counts towards `IrohServer::max_unread_bytes`.
-pub const MAX_UNREAD_STREAMS: usize = 96;
+pub(crate) const MAX_UNREAD_STREAMS: usize = 96;
 
 /// Maximum number of bytes of partly received large messages per connection. Further large messages wait, and so do their senders.
 ///
@@ -34,7 +34,7 @@ pub const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
 /// others. A server writes any number of them, because a client enlarges the connection's window for each response.
 ///
 /// # Why large messages cannot deadlock
-/// The receiver holds at most [`MAX_INBOUND_BYTES`] of partly received messages. All bytes that are written arrive, so a message that the
+/// The receiver holds at most `MAX_INBOUND_BYTES` of partly received messages. All bytes that are written arrive, so a message that the
 /// receiver has begun and cannot complete is still being written. Such messages are within this limit, or they are stalled, and the
 /// connection's window has room for the beginnings of the stalled ones. This limit is smaller than `MAX_INBOUND_BYTES` by one message.
 /// The next message in the receiver's queue therefore gets its share, is read completely, and frees window space for all others.
@@ -48,7 +48,7 @@ pub const MAX_LANE_QUEUE_BYTES: usize = 256 * 1024;
 /// This covers the head, a batch of small messages and one medium-sized message that wait to be written, and a partly received payload.
 pub const MAX_CALL_QUEUE_BYTES: usize = 4 * UNCOUNTED_BYTES;
 
-/// Maximum size of a payload that does not count towards [`MAX_INBOUND_BYTES`]. The limit on streams bounds the number of such payloads.
+/// Maximum size of a payload that does not count towards `MAX_INBOUND_BYTES`. The limit on streams bounds the number of such payloads.
 pub(super) const UNCOUNTED_BYTES: usize = 64 * 1024 + 4;
 
 /// Maximum size of the fields of a head other than the method path and the metadata.

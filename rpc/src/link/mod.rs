@@ -16,7 +16,7 @@
 //! | `io` `limits`  | traits of connections and streams; limits and size checks |
 //! | `budget` `services` `silence` | memory of a connection; services in the hello; detection of silent peers |
 //! | `stream/` | frames on one stream |
-//! | `ping` `lane/` | Ping and Pong frames; send queue and pump of a lane |
+//! | `ticket` `ping` `lane/` | the secret of a ticket; Ping and Pong frames; send queue and pump of a lane |
 //! | `server/` | the side that serves calls |
 //! | `client/` | the side that makes calls |
 //!
@@ -25,7 +25,7 @@
 //! `client/lane`, which completes the call in the table `client/calls`.
 
 mod budget;
-mod client;
+pub(crate) mod client;
 mod compression;
 mod drain;
 mod io;
@@ -34,29 +34,41 @@ mod limits;
 mod ping;
 #[cfg(feature = "fuzzing")]
 mod replay;
-mod server;
+pub(crate) mod server;
 mod services;
 mod silence;
 mod stream;
+#[cfg_attr(
+    not(feature = "iroh"),
+    allow(dead_code, reason = "only iroh has tickets")
+)]
+mod ticket;
 
 pub use budget::Peaks;
 #[cfg(feature = "iroh")]
 pub(crate) use client::Offering;
 pub use client::{Connection, LivenessConfig};
-pub use drain::Drain;
+#[cfg(feature = "iroh")]
+pub(crate) use drain::Drain;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use drain::drain_begins;
-pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode, UNKNOWN_PEER_CODE};
+#[cfg(feature = "iroh")]
+pub(crate) use io::UNKNOWN_PEER_CODE;
+pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
+#[cfg(feature = "iroh")]
+pub(crate) use limits::MAX_UNREAD_STREAMS;
 pub use limits::{
     DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES, MAX_LANE_QUEUE_BYTES, MAX_LANES,
-    MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES, MAX_UNREAD_STREAMS,
+    MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES,
 };
-pub use server::{CallCount, Limits, serve};
 #[cfg(feature = "iroh")]
-pub(crate) use server::{Direction, serve_in};
+pub(crate) use server::{Direction, ServedPeer, serve_in};
+pub use server::{Limits, serve};
 pub use services::Services;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use silence::MAX_SILENCE;
+#[cfg(feature = "iroh")]
+pub(crate) use ticket::{Credential, FirstStream, Secret};
 
 #[cfg(feature = "iroh")]
 pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::{services::Services, stream::put_frame};
+use super::{services::Services, stream::put_frame, ticket::Secret};
 use crate::{
     method::Priority,
     wire::{self, FrameType, Hello, RequestId},
@@ -20,6 +20,7 @@ pub(super) fn put_client_hello(
     priority: Priority,
     offer: Option<&(u32, Services)>,
     draining: bool,
+    secret: Option<Secret>,
     out: &mut BytesMut,
 ) {
     let hello = Hello {
@@ -27,11 +28,13 @@ pub(super) fn put_client_hello(
         priority,
         max_calls: offer.map_or(0, |it| it.0.max(1)),
         services: offer.map_or_else(Vec::new, |it| it.1.names()),
+        service_ids: offer.map_or_else(Vec::new, |(_, services)| services.ids()),
+        secret: secret.map_or_else(Vec::new, |secret| secret.0.to_vec()),
         draining,
+        ..Hello::default()
     };
     put_frame(out, FrameType::Ping, None, false, HELLO_ID, |out| {
         hello.encode(out);
-        Hello::put_service_ids(offer.map_or(&[], |it| it.1.ids()), out);
     });
 }
 

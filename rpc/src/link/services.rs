@@ -11,7 +11,7 @@ use crate::{
     agreement::{ServiceId, service_id},
     method::{Fingerprint, MethodDescriptor, ServiceDescriptor},
     wire::{
-        Hello, MethodRef, WireError,
+        Hello, MethodRef,
         limits::{MAX_HEAD_BYTES, MAX_HELLO_SERVICES},
         method_number, numbered_method,
     },
@@ -60,8 +60,8 @@ impl Services {
     }
 
     /// Returns the ids of the services' types, in the order of [`names`](Self::names).
-    pub(super) fn ids(&self) -> &[ServiceId] {
-        &self.0.ids
+    pub(super) fn ids(&self) -> Vec<ServiceId> {
+        self.0.ids.clone()
     }
 
     /// Returns the method with this number.
@@ -76,21 +76,6 @@ impl fmt::Debug for Services {
         f.debug_list()
             .entries(self.0.names.iter().map(|(name, _)| name))
             .finish()
-    }
-}
-
-/// The hello of a side that takes calls, with the ids of its services' types.
-pub(crate) struct Greeting {
-    pub(super) hello: Hello,
-    pub(super) ids: Vec<ServiceId>,
-}
-
-impl Greeting {
-    pub(super) fn decode(payload: &[u8]) -> Result<Self, WireError> {
-        Ok(Self {
-            hello: Hello::decode(payload)?,
-            ids: Hello::service_ids(payload),
-        })
     }
 }
 
@@ -171,12 +156,8 @@ impl RemoteServices {
 
     #[cold]
     fn search(&self, service: &'static ServiceDescriptor) -> Option<usize> {
-        // Earlier releases send no ids, and check nothing.
-        let has_same_id = |index: &usize| {
-            self.ids
-                .get(*index)
-                .is_none_or(|id| *id == service_id(service))
-        };
+        // Without an id, the names of the fields may differ. The calls then carry their claims.
+        let has_same_id = |index: &usize| self.ids.get(*index) == Some(&service_id(service));
         self.by_fingerprint(service).filter(has_same_id)
     }
 
@@ -198,7 +179,7 @@ mod tests {
     #[test]
     fn both_sides_number_methods_alike() {
         let local = Services::new([QuickService::descriptor(), echo()]);
-        let remote = RemoteServices::new(local.names(), local.ids().to_vec());
+        let remote = RemoteServices::new(local.names(), local.ids());
         for method in echo().methods {
             let Some(MethodRef::Number(number)) = remote.method_ref(method) else {
                 panic!("{} has no number", method.path);
@@ -217,6 +198,7 @@ mod tests {
             (vec![], vec![]),
             (with(Fingerprint([1; 16])), vec![]),
             (with(echo().fingerprint()), vec![[1; 8]]),
+            (with(echo().fingerprint()), vec![]),
         ] {
             let remote = RemoteServices::new(services, ids);
             assert!(!remote.has(echo()));

@@ -4,8 +4,18 @@
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __message {
-    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+    (@beside $($target:tt)*) => {
+        $crate::__message! {
+            $($target)*;
+            fn content_bytes(&self) -> ::core::option::Option<::core::primitive::usize> {
+                $crate::codegen::variant_bytes(self)
+            }
+        }
+    };
+    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])? $(; $($more:tt)*)?) => {
         impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
+            $($($more)*)?
+
             #[inline]
             fn encode(
                 &self,
@@ -19,7 +29,7 @@ macro_rules! __message {
             fn other_bytes(
                 &self,
                 codec: $crate::codegen::Codec,
-            ) -> $crate::codegen::Option<$crate::codegen::usize> {
+            ) -> ::core::option::Option<::core::primitive::usize> {
                 $crate::codegen::other_bytes(self, codec)
             }
 
@@ -48,20 +58,20 @@ macro_rules! __nested {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
 
             #[inline]
-            fn is_default(&self) -> $crate::codegen::bool {
+            fn is_default(&self) -> ::core::primitive::bool {
                 false
             }
 
             #[inline]
-            fn put(&self, out: &mut $crate::codegen::BytesMut) {
-                $crate::codegen::proto::put_message(self, out);
+            fn put(&self, out: &mut $crate::codegen::Output<'_>) {
+                $crate::codegen::put_message(self, out);
             }
 
             #[inline]
             fn take(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::proto::take_message(input)
+                $crate::codegen::take_message(input)
             }
 
             #[inline]
@@ -69,14 +79,14 @@ macro_rules! __nested {
                 old: &mut Self,
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
-                $crate::codegen::proto::merge_message(old, input)
+                $crate::codegen::merge_message(old, input)
             }
 
             #[inline]
             fn absent(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::proto::absent_message(input)
+                $crate::codegen::absent_message(input)
             }
 
             $crate::__value_by_serde!(Fields);
@@ -93,14 +103,14 @@ macro_rules! __enumeration {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::Varint;
 
             #[inline]
-            fn is_default(&self) -> $crate::codegen::bool {
-                $crate::codegen::proto::check_number(self);
+            fn is_default(&self) -> ::core::primitive::bool {
+                $crate::codegen::check_number(self);
                 $crate::codegen::Numbered::number(self) == 0
             }
 
             #[inline]
-            fn put(&self, out: &mut $crate::codegen::BytesMut) {
-                $crate::codegen::proto::check_number(self);
+            fn put(&self, out: &mut $crate::codegen::Output<'_>) {
+                $crate::codegen::check_number(self);
                 $crate::codegen::Value::put(&$crate::codegen::Numbered::number(self), out);
             }
 
@@ -108,14 +118,14 @@ macro_rules! __enumeration {
             fn take(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::proto::numbered($crate::codegen::Value::take(input)?)
+                $crate::codegen::numbered($crate::codegen::Value::take(input)?)
             }
 
             #[inline]
             fn absent(
                 _: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::proto::numbered(0)
+                $crate::codegen::numbered(0)
             }
 
             $crate::__value_by_serde!(Numbered, check_number);
@@ -125,22 +135,23 @@ macro_rules! __enumeration {
 
 /// Implements `Value` for a struct around another value, which is sent like the inner value.
 ///
-/// As a field, a list that the declaration names only by an alias is a single value, as in the releases. `$is_list` is true for the others.
+/// As a field, a list that the declaration names only by an alias is a single value. That decides the bytes of a message, so it must
+/// not change. `$is_list` is true for the other lists.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __newtype {
-    ($type:ty, $inner:ty, $is_list:literal $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
+    ($type:ty, $inner:ty, $is_list:literal, $layout:ident $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
         impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
             const WIRE: $crate::codegen::WireType = <$inner as $crate::codegen::Value>::WIRE;
 
             #[inline]
-            fn is_default(&self) -> $crate::codegen::bool {
-                <$inner as $crate::codegen::Value>::is_default(&self.0)
+            fn is_default(&self) -> ::core::primitive::bool {
+                <$inner as $crate::codegen::Value>::is_default($crate::__field!($layout, self.0))
             }
 
             #[inline]
-            fn put(&self, out: &mut $crate::codegen::BytesMut) {
-                <$inner as $crate::codegen::Value>::put(&self.0, out);
+            fn put(&self, out: &mut $crate::codegen::Output<'_>) {
+                <$inner as $crate::codegen::Value>::put($crate::__field!($layout, self.0), out);
             }
 
             #[inline]
@@ -155,13 +166,13 @@ macro_rules! __newtype {
                 old: &mut Self,
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
-                <$inner as $crate::codegen::Value>::merge(&mut old.0, input)
+                $crate::__field!($layout, old.0, |inner| <$inner as $crate::codegen::Value>::merge(inner, input))
             }
 
             #[inline]
-            fn put_as_field(value: &Self, tag: u32, out: &mut $crate::codegen::BytesMut) {
+            fn put_as_field(value: &Self, tag: u32, out: &mut $crate::codegen::Output<'_>) {
                 if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
-                    return <$inner as $crate::codegen::Value>::put_as_field(&value.0, tag, out);
+                    return <$inner as $crate::codegen::Value>::put_as_field($crate::__field!($layout, value.0), tag, out);
                 }
                 if !$crate::codegen::Value::is_default(value) {
                     $crate::codegen::Value::put_always(value, tag, out);
@@ -176,7 +187,7 @@ macro_rules! __newtype {
                 if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
                     return <$inner as $crate::codegen::Value>::take_as_field(wire, input).map(Self);
                 }
-                $crate::codegen::Sendable::<{ $crate::codegen::PRESENT }>::take_field(wire, input)
+                $crate::codegen::Sendable::<$crate::codegen::Way<{ $crate::codegen::PRESENT }>>::take_field(wire, input)
             }
 
             #[inline]
@@ -186,9 +197,9 @@ macro_rules! __newtype {
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
                 if $is_list || !<$inner as $crate::codegen::Value>::IS_LIST {
-                    return <$inner as $crate::codegen::Value>::merge_as_field(&mut old.0, wire, input);
+                    return $crate::__field!($layout, old.0, |inner| <$inner as $crate::codegen::Value>::merge_as_field(inner, wire, input));
                 }
-                $crate::codegen::Sendable::<{ $crate::codegen::PRESENT }>::merge_field(old, wire, input)
+                $crate::codegen::Sendable::<$crate::codegen::Way<{ $crate::codegen::PRESENT }>>::merge_field(old, wire, input)
             }
 
             fn type_as_field(schema: &mut $crate::codegen::Schema) -> $crate::codegen::FieldType {
@@ -214,7 +225,7 @@ macro_rules! __newtype {
                 &self,
                 serializer: __S,
             ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
-                <$inner as $crate::codegen::Value>::serialize(&self.0, serializer)
+                <$inner as $crate::codegen::Value>::serialize($crate::__field!($layout, self.0), serializer)
             }
 
             #[inline]
@@ -225,6 +236,29 @@ macro_rules! __newtype {
             }
         }
     };
+}
+
+/// Borrows a field, or changes it in an expression. The field of a packed struct may be unaligned, so it is copied, as in serde's derives.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __field {
+    (aligned, $place:expr) => {
+        &$place
+    };
+    (packed, $place:expr) => {
+        &{ $place }
+    };
+    (aligned, $place:expr, |$field:ident| $change:expr) => {{
+        let $field = &mut $place;
+        $change
+    }};
+    (packed, $place:expr, |$field:ident| $change:expr) => {{
+        let mut copy = $place;
+        let $field = &mut copy;
+        let result = $change;
+        $place = copy;
+        result
+    }};
 }
 
 /// Implements `Message` for a type that is a value, so that it can be a whole request or response.
@@ -275,7 +309,7 @@ macro_rules! __value_by_serde {
             &self,
             serializer: __S,
         ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
-            $($crate::codegen::proto::$check(self);)?
+            $($crate::codegen::$check(self);)?
             $crate::codegen::serial::Serial::write(self, serializer)
         }
 
@@ -342,11 +376,11 @@ macro_rules! __message_stub {
         impl$(<$($generics)*>)? $crate::codegen::Value for $type $(where $($bounds)*)? {
             const WIRE: $crate::codegen::WireType = $crate::codegen::WireType::LengthDelimited;
 
-            fn is_default(&self) -> $crate::codegen::bool {
+            fn is_default(&self) -> ::core::primitive::bool {
                 ::core::unreachable!()
             }
 
-            fn put(&self, _: &mut $crate::codegen::BytesMut) {}
+            fn put(&self, _: &mut $crate::codegen::Output<'_>) {}
 
             fn take(
                 _: &mut $crate::codegen::Input<'_>,

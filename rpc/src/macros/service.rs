@@ -45,7 +45,7 @@ macro_rules! __client {
         }
     };
     ($vis:vis $client:ident; without_base) => {
-        impl<C: $crate::codegen::Dispatch + $crate::codegen::Clone> $client<C> {
+        impl<C: $crate::codegen::Dispatch + ::core::clone::Clone> $client<C> {
             /// Creates a client that sends its calls through `channel`.
             $vis fn new(channel: C) -> Self {
                 Self($crate::codegen::Client::new(channel))
@@ -56,7 +56,7 @@ macro_rules! __client {
             #[must_use]
             $vis fn with(
                 &self,
-                options: impl $crate::codegen::Into<$crate::codegen::CallOptions>,
+                options: impl ::core::convert::Into<$crate::codegen::CallOptions>,
             ) -> Self {
                 Self(self.0.with(options))
             }
@@ -97,8 +97,8 @@ macro_rules! __forward {
         fn $name(
             &$self
             $(, $argument: $type)*
-        ) -> impl $crate::codegen::Future<Output = $crate::__output!($($output)?)>
-        + $crate::codegen::Send {
+        ) -> impl ::core::future::Future<Output = $crate::__output!($($output)?)>
+        + ::core::marker::Send {
             // With method syntax, methods of the prelude such as `into` would take precedence.
             $trait::$name(&**$self $(, $argument)*)
         }
@@ -145,8 +145,8 @@ macro_rules! __method {
         $crate::codegen::Parts(
             $crate::__method!($request),
             $crate::codegen::with_errors(
-                $crate::codegen::Pick::<$output>::ERROR,
-                $crate::codegen::Pick::<$output>::ITEM_ERROR,
+                $crate::codegen::TraitProbe::<$output>::ERROR,
+                $crate::codegen::TraitProbe::<$output>::ITEM_ERROR,
                 $crate::__method!($response, _, _),
             ),
         )
@@ -164,9 +164,9 @@ macro_rules! __method {
 #[macro_export]
 macro_rules! __whole {
     ($type:ty, $otherwise:expr) => {
-        if $crate::codegen::Pick::<$type>::IS_MESSAGE {
+        if $crate::codegen::TraitProbe::<$type>::IS_MESSAGE {
             $crate::codegen::MESSAGE
-        } else if $crate::codegen::Pick::<$type>::IS_BOXED {
+        } else if $crate::codegen::TraitProbe::<$type>::IS_BOXED {
             $crate::codegen::BOXED
         } else {
             $otherwise

@@ -11,9 +11,10 @@ use std::{
 };
 
 use crate::proto::{
-    DecodeError, Field, FieldInfo, Input, Note, Struct, TypeBody, TypeInfo, Value, WireType,
+    DecodeError, FieldInfo, Input, Note, Struct, TypeBody, TypeInfo, Value, WireType,
     record::{Layout, Record, Sink, Source, filled},
     refuse,
+    sendable::Sendable,
 };
 
 /// A value or an error.
@@ -31,9 +32,9 @@ enum Bound<T> {
     Unbounded,
 }
 
-crate::__newtype!(Reverse<T>, T, true, [T] where [T: Value]);
-crate::__newtype!(Saturating<T>, T, true, [T] where [T: Value]);
-crate::__newtype!(Wrapping<T>, T, true, [T] where [T: Value]);
+crate::__newtype!(Reverse<T>, T, true, aligned, [T] where [T: Value]);
+crate::__newtype!(Saturating<T>, T, true, aligned, [T] where [T: Value]);
+crate::__newtype!(Wrapping<T>, T, true, aligned, [T] where [T: Value]);
 
 /// Implements the traits of a struct. `$new` creates it from its fields, `$parts` returns references to them, and
 /// `$change` lends them to a function.
@@ -50,24 +51,24 @@ macro_rules! record {
 
         #[allow(unused_variables, clippy::match_single_binding, clippy::type_complexity, clippy::unused_unit, reason = "the number of fields varies")]
         impl<$($generics)*> Record<0> for $type {
-            const LAYOUT: &'static Layout = &Layout { name: $name, fields: &[$(stringify!($field)),*], tags: &[$($tag),*] };
+            const LAYOUT: &'static Layout = &Layout { name: $name, fields: &[$(stringify!($field)),*], tags: &[$($tag),*], may_be_missing: &[], former_names: &[] };
             const IS_TUPLE: bool = matches!($note, Note::Tuple(_));
 
             fn emit<S: Sink>(&self, sink: &mut S) {
                 let parts: fn(&Self) -> ($(&$of,)*) = $parts;
                 let ($($field,)*) = parts(self);
-                $(Field::emit_field($field, $tag, sink);)*
+                $(<_ as Sendable>::emit_field($field, $tag, sink);)*
             }
 
             fn assemble<'de, S: Source<'de>>(source: &mut S) -> Result<Self, S::Error> {
                 $(let mut $field = None::<$of>;)*
                 while let Some(tag) = source.key() {
                     match tag {
-                        $($tag => Field::read_field(&mut $field, source),)*
+                        $($tag => <_ as Sendable>::read_field(&mut $field, source),)*
                         _ => source.skip(),
                     }
                 }
-                $(Field::complete_field(&mut $field, source);)*
+                $(<_ as Sendable>::complete_field(&mut $field, source);)*
                 source.error().map_or(Ok(()), Err)?;
                 $(let $field = filled(&mut $field);)*
                 Ok($new)
@@ -76,7 +77,7 @@ macro_rules! record {
             fn merge(&mut self, tag: u32, wire: WireType, input: &mut Input<'_>) -> Merged {
                 let change: fn(&mut Self, &mut dyn FnMut($(&mut $of),*) -> Merged) -> Merged = $change;
                 change(self, &mut |$($field),*| match tag {
-                    $($tag => Field::merge_field($field, wire, input),)*
+                    $($tag => <_ as Sendable>::merge_field($field, wire, input),)*
                     _ => input.skip(tag, wire),
                 })
             }

@@ -1,13 +1,16 @@
 //! [`Message`], and the codecs for `#[message]` types: protobuf, based on the fields, and postcard, based on serde.
 
 use bytes::{Bytes, BytesMut};
+use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::postcard::Reader;
 use crate::{
     codec::Codec,
     proto::{
-        DecodeError, Fields, Input, Schema, Value, field::Present, reason, refused, via::Sent,
+        DecodeError, Fields, Input, MemoryLimit, Output, Schema, Value, field::Present, reason,
+        refused, via::Sent,
     },
+    size_limits::SizeLimits,
     status::{Result, Status},
 };
 
@@ -57,6 +60,15 @@ pub trait Message: Sized + Send + 'static {
     /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
     fn decode(codec: Codec, bytes: Bytes) -> Result<Self>;
 
+    /// Same as [`decode`](Self::decode), with the [limit for memory](SizeLimits::max_decoded_bytes) of `limits`.
+    ///
+    /// # Errors
+    /// Returns the errors of [`decode`](Self::decode).
+    fn decode_within(codec: Codec, bytes: Bytes, limits: SizeLimits) -> Result<Self> {
+        let _limit = limits.decoded_bytes().map(MemoryLimit::set);
+        Self::decode(codec, bytes)
+    }
+
     /// Describes the type, and all types that it contains, to a schema. Returns the full name of the type.
     #[doc(hidden)]
     fn describe(schema: &mut Schema) -> String;
@@ -70,7 +82,7 @@ pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) ->
     forget_refused();
     let written = match codec {
         Codec::Protobuf => {
-            value.put_fields(out);
+            value.put_fields(&mut Output::new(out));
             Ok(())
         }
         Codec::Postcard => {
@@ -115,11 +127,24 @@ pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> 
         }
         Codec::Postcard => {
             let mut out = BytesMut::new();
-            value.put_fields(&mut out);
+            value.put_fields(&mut Output::new(&mut out));
             Some(out.len())
         }
     };
     bytes.filter(|_| refused().is_none())
+}
+
+/// Returns the size of the value in a variant of an enum. An item of a stream thus has the same size with and without arguments beside it.
+pub fn variant_bytes<T: Fields + Value>(value: &T) -> Option<usize> {
+    let mut protobuf = BytesMut::new();
+    encode(value, Codec::Protobuf, &mut protobuf).ok()?;
+    let mut content = &protobuf[..];
+    if decode_key(&mut content).ok()?.1 == WireType::LengthDelimited {
+        decode_varint(&mut content).ok()?;
+    }
+    // In postcard, one byte selects the variant.
+    let postcard_bytes = other_bytes(value, Codec::Protobuf)?.saturating_sub(1);
+    Some(content.len().min(postcard_bytes))
 }
 
 /// Decodes a complete message within the limits for depth and memory.

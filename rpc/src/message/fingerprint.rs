@@ -15,7 +15,7 @@ use crate::{
 /// of fields in the order of their declaration, and the variants of enums. It also covers the tags. It does not cover the names of types
 /// and fields, or doc comments.
 #[must_use]
-pub fn fingerprint(service: &'static ServiceDescriptor) -> Fingerprint {
+pub(crate) fn fingerprint(service: &'static ServiceDescriptor) -> Fingerprint {
     Fingerprint(*Uuid::new_v5(&Uuid::NAMESPACE_URL, canonical(service).as_bytes()).as_bytes())
 }
 

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     codec::Codec,
     proto::{
-        Value,
+        Output, Value,
         field::{Plain, put_nested},
         record::Sink,
         via::{Put, Sent},
@@ -39,10 +39,11 @@ impl<F: Fn(&mut Arguments<'_>)> Encode<MESSAGE> for Lent<F> {
     fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
         forget_refused();
         let mut written = Ok(());
-        let mut write = |codec, out: &mut BytesMut| {
+        let out = &mut Output::new(out);
+        let mut write = |codec, out: &mut Output<'_>| {
             self.1(&mut Arguments {
                 codec,
-                out,
+                out: out.reborrow(),
                 written: &mut written,
             })
         };
@@ -72,9 +73,10 @@ impl<F: Fn(&mut Arguments<'_>)> Encode<MESSAGE> for Lent<F> {
 
 /// Receives the fields of a [`Lent`]. In both codecs, a struct is the sequence of its fields.
 #[derive(Debug)]
+#[allow(unnameable_types, reason = "generated code infers it")]
 pub struct Arguments<'a> {
     codec: Codec,
-    out: &'a mut BytesMut,
+    out: Output<'a>,
     written: &'a mut postcard::Result<()>,
 }
 
@@ -85,10 +87,10 @@ impl Sink for Arguments<'_> {
 
     fn write<T: ?Sized, V: Put<T>>(&mut self, value: &T, tag: u32) {
         if self.codec == Codec::Protobuf {
-            V::put(value, tag, self.out);
+            V::put(value, tag, &mut self.out);
         } else if self.written.is_ok() {
             *self.written =
-                postcard::serialize_with_flavor(&Sent::<V, _>::new(value), Append(self.out));
+                postcard::serialize_with_flavor(&Sent::<V, _>::new(value), Append(&mut self.out));
         }
     }
 }

@@ -82,7 +82,7 @@
 //! | a `#[message]` type | the message or enum; for a struct around one value, such as `struct Id(u64)`, the value |
 //! | `#[convert(serde)]` before any serde type | `message CborValue { bytes cbor = 1; }`; a missing value is `None`, an empty list or an empty map if the type allows that, and otherwise an error |
 //! | `#[convert(..)]` before any other type | the type to which [the attribute](macro@crate::message) converts it |
-//! | `Json<T>` (feature `json`), [`Postcard<T>`](crate::Postcard) around any serde type | `string`, `bytes` |
+//! | `Json<T>` (feature `json`) around any serde type | `string` |
 //! | `#[prost]` before a type that prost 0.14 generated | the message; in postcard, its protobuf encoding |
 //! | `Box<T>`, `Arc<T>`, `Cow<'static, T>` | `T`, where `str`, `[T]` and `Path` stand for their owned types; a list, a map or an `Option` behind a pointer becomes a message such as `ListOfT`; shared values arrive as copies |
 //! | `Wrapping<T>`, `Saturating<T>`, `Reverse<T>` | `T` |
@@ -100,7 +100,7 @@
 //! in protobuf's JSON format, such as `foo_bar` and `fooBar`, because protoc rejects them.
 //!
 //! Default values are not sent, as in proto3. The encoding is identical to that of code that prost generates from the
-//! [`.proto`](crate::method::ServiceDescriptor::proto) file of the service, except that `-0.0` is sent, which prost omits.
+//! [`.proto`](crate::schema::ServiceDescriptor::proto) file of the service, except that `-0.0` is sent, which prost omits.
 //! A message in a field without `Option` is always sent. If it is
 //! missing, it is decoded as a message without any fields.
 //!
@@ -113,42 +113,31 @@
 //!   length of its content, and any other message by the shorter of its encodings. Close to the limit, a list of many small values can be
 //!   too long in only one of the codecs: a small number takes one byte in postcard and two in protobuf, and an absent field takes one byte
 //!   in postcard and none in protobuf. Send such a list as a stream.
-//! - Decoding is limited by a [`Budget`](proto::Budget) to [`MAX_DEPTH`](proto::MAX_DEPTH) levels and to
-//!   [`MAX_MEMORY_BYTES`](proto::MAX_MEMORY_BYTES) of memory, or nine times the length of a longer message. A list of wide structs of which few
-//!   fields are set is therefore accepted. The memory that messages use beyond [`MEMORY_FACTOR`](proto::MEMORY_FACTOR) times their length
-//!   is limited to [`MAX_UNFOLDED_BYTES`](proto::MAX_UNFOLDED_BYTES) for the whole process.
+//! - A decoded message may have 100 levels, and use 64 MiB of memory, or 16 times the length of a message above
+//!   4 MiB. [`SizeLimits::max_decoded_bytes`](crate::SizeLimits::max_decoded_bytes) changes that limit, which also applies to types of
+//!   prost and of serde. The requests of a server count towards [its total](crate::Router::max_inbound_bytes) as well.
+//! - The time of decoding must follow from the length of the message. Only recursive enums with `#[serde(untagged)]` can exceed this limit.
 //!
-//! A message that exceeds a limit results in `RESOURCE_EXHAUSTED`. For types that prost generated, only the depth and the length of the
-//! message are limited. In a serde type, the memory of the parts with `flatten`, `tag` or `untagged` is
-//! [counted only in part](crate::guide::messages#types-of-other-crates).
+//! A message that exceeds a limit results in `RESOURCE_EXHAUSTED`.
 //!
 //! # Compatibility
-//! In protobuf, different versions are compatible under protobuf's usual rules: do not change or reuse a tag, and add fields freely. After
+//! Do not change or reuse a tag, and add a field as an `Option`, or with `#[empty_if_missing]`. After
 //! removing a field or a variant, write `#[reserved(3, 5..=7, "old_name")]` before the type, so that its number and name are not used
 //! again. `#[deprecated]` is included in the `.proto` file. The package `blixard-rpc-schema` compares a service with the `.proto` file in
 //! the repository, and reports which peers a change breaks. At run time, a server [refuses the calls](crate::guide::upgrading) whose
 //! values it or its client could misread.
 //!
-//! Postcard is used only between peers whose [`fingerprint`]s and names of fields are equal. Derives and attributes of serde affect neither codec.
+//! Postcard is used only between peers whose [fingerprints](crate::schema::Fingerprint) and names of fields are equal. Neither codec uses the derives of serde.
 
-mod codec;
+pub(crate) mod codec;
 mod fingerprint;
-mod lent;
+pub(crate) mod lent;
 mod postcard;
-mod single;
+pub(crate) mod single;
 mod wellknown;
-mod whole;
+pub(crate) mod whole;
 
-pub use codec::Message;
-#[doc(hidden)]
-pub use codec::{decode, encode, other_bytes};
-pub use fingerprint::fingerprint;
-#[doc(hidden)]
-pub use lent::{Arguments, Layout, Lent};
-#[doc(hidden)]
-pub use single::{decode_single, describe_single, encode_single};
-#[doc(hidden)]
-pub use whole::{BOXED, Encode, MESSAGE, Whole};
-
-#[cfg(doc)]
-use crate::proto;
+pub(crate) use codec::Message;
+pub(crate) use fingerprint::fingerprint;
+pub(crate) use lent::{Arguments, Lent};
+pub(crate) use whole::{Encode, MESSAGE, Whole};

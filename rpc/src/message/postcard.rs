@@ -1,4 +1,4 @@
-//! Decodes [postcard](https://postcard.jamesmunns.com/wire-format) within a [`Budget`].
+//! Decodes [postcard](https://postcard.jamesmunns.com/wire-format) within a `Budget`.
 //!
 //! The deserializer of the postcard crate does not limit recursion and allocations. With it, 1 MB of data that is nested a million levels
 //! deep overflows the stack, and five bytes decode to four billion units. The deserializer in this module reads the same format and
@@ -11,7 +11,8 @@ use serde::de::{
 };
 
 use crate::proto::{
-    Budget, DecodeError, EMBEDDED, SLICE, SLICED, SORTED, lend, table_bytes, tree_bytes,
+    Budget, DecodeError, EMBEDDED, PROST_FIELD, SLICE, SLICED, SORTED, lend, table_bytes,
+    tree_bytes,
 };
 
 /// Deserializer for a single message.
@@ -275,11 +276,15 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value> {
-        if name == SLICED {
+        if name == SLICED || name == PROST_FIELD {
             // Slices of the message need no memory of their own, as in protobuf.
             let len = self.len()?;
             let slice = self.take(len)?;
+            self.budget.share();
             SLICE.set(Some(self.source.slice_ref(slice)));
+            if name == PROST_FIELD {
+                return lend(&mut self.budget, || visitor.visit_unit());
+            }
             return visitor.visit_unit();
         }
         if name == EMBEDDED {
@@ -405,9 +410,7 @@ impl<'de> Elements<'_, 'de> {
         let before = self.reader.rest.len();
         self.reader.budget.charge_many::<T::Value>(1)?;
         let first = seed.deserialize(&mut *self.reader)?;
-        if self.reader.rest.len() == before {
-            self.reader.budget.check_empty(self.left)?;
-        } else {
+        if self.reader.rest.len() < before {
             self.reader.expect(self.left)?;
         }
         self.reader.budget.charge_many::<T::Value>(self.left)?;
@@ -460,9 +463,9 @@ impl<'de> MapAccess<'de> for Entries<'_, 'de> {
         }
         if !self.charged {
             let bytes = if self.is_sorted {
-                tree_bytes::<(K::Value, V::Value)>(self.left)
+                tree_bytes(self.left, size_of::<(K::Value, V::Value)>())
             } else {
-                table_bytes::<(K::Value, V::Value)>(self.left)
+                table_bytes(self.left, size_of::<(K::Value, V::Value)>())
             };
             self.reader.budget.charge(bytes)?;
             self.charged = true;
@@ -681,13 +684,13 @@ mod tests {
                 Codec::Protobuf => {
                     let mut input = Input::new(&bytes);
                     let _value = T::take_fields(&mut input).unwrap();
-                    used = input.budget().used(bytes.len());
+                    used = input.budget().used();
                 }
                 Codec::Postcard => {
                     let mut reader = Reader::new::<T>(&bytes);
                     let _value = T::deserialize(&mut reader).unwrap();
                     reader.finish().unwrap();
-                    used = reader.budget.used(bytes.len());
+                    used = reader.budget.used();
                 }
             });
             (used, allocated.bytes_max)
@@ -696,6 +699,8 @@ mod tests {
 
     #[test]
     fn both_codecs_charge_the_same_memory_and_allocate_no_more() {
+        // The first message derives the layouts of the types of prost, which the process keeps.
+        decoded(&kinds(0));
         for count in [0, 1, 3, 4, 11, 12, 15, 100, 1000] {
             let [protobuf, postcard] = decoded(&kinds(count));
             assert_eq!(protobuf.0, postcard.0, "{count} of each");

@@ -3,44 +3,40 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::codec::{Message, check_refused, forget_refused};
+use super::codec::{check_refused, forget_refused};
 use crate::{
-    codec::Codec,
     proto::{
-        Input, Postcard, Schema, Value,
-        field::Plain,
+        Input, Output, Schema,
         via::{ONLY_TAG, Put, Via},
     },
     status::Result,
 };
-
-macro_rules! single {
-    ($type:ty) => {
-        #[diagnostic::do_not_recommend]
-        impl<T> Message for $type
-        where
-            Self: Value,
-        {
-            #[inline]
-            fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
-                encode_single::<Plain, _>(self, out)
-            }
-
-            #[inline]
-            fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
-                decode_single::<Plain, _>(&bytes)
-            }
-
-            fn describe(schema: &mut Schema) -> String {
-                describe_single::<Plain, Self>(schema)
-            }
-        }
-    };
-}
-
-single!(Postcard<T>);
 #[cfg(feature = "json")]
-single!(crate::proto::Json<T>);
+use {
+    super::codec::Message,
+    crate::{codec::Codec, proto::field::Plain},
+};
+
+#[cfg(feature = "json")]
+#[diagnostic::do_not_recommend]
+impl<T> Message for crate::proto::Json<T>
+where
+    Self: crate::proto::Value,
+{
+    #[inline]
+    fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
+        encode_single::<Plain, _>(self, out)
+    }
+
+    #[inline]
+    fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
+        decode_single::<Plain, _>(&bytes)
+    }
+
+    fn describe(schema: &mut Schema) -> String {
+        describe_single::<Plain, Self>(schema)
+    }
+}
 
 /// Writes a message whose only field is `value`.
 ///
@@ -49,7 +45,7 @@ single!(crate::proto::Json<T>);
 #[inline]
 pub fn encode_single<V: Put<T>, T: ?Sized>(value: &T, out: &mut BytesMut) -> Result<()> {
     forget_refused();
-    V::put(value, ONLY_TAG, out);
+    V::put(value, ONLY_TAG, &mut Output::new(out));
     check_refused()
 }
 

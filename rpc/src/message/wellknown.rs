@@ -2,7 +2,10 @@
 //!
 //! `Bytes` and `Vec<u8>` are opaque payloads. In postcard, the payload is the complete message, so that large payloads are not copied.
 
-use std::any::{Any, TypeId};
+use std::{
+    any::{Any, TypeId},
+    fmt::Debug,
+};
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -12,14 +15,14 @@ use super::{
 };
 use crate::{
     codec::Codec,
-    proto::{Schema, cast, field::Plain},
+    proto::{Budget, Schema, cast, field::Plain, prost_bytes},
     status::{Result, Status},
     wire,
 };
 
 /// Both codecs use the protobuf encoding, except for opaque payloads.
 #[diagnostic::do_not_recommend]
-impl<T: prost::Message + Default + 'static> Message for T {
+impl<T: prost::Message + Default + Debug + 'static> Message for T {
     #[inline]
     fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
         if let Some(bytes) = opaque(self) {
@@ -81,6 +84,9 @@ impl<T: prost::Message + Default + 'static> Message for T {
         }
         // prost truncates a number that is too large.
         integers!(i32, u32, Box<i32>, Box<u32>);
+        if !is::<Self, String>() && !is::<Self, Vec<u8>>() && !is::<Self, Bytes>() {
+            Budget::for_message(bytes.len()).charge(prost_bytes::<Self>(&bytes))?;
+        }
         <T as prost::Message>::decode(bytes).map_err(|error| {
             Status::internal(format!("cannot decode the message: {error}")).with_source(error)
         })

@@ -12,7 +12,7 @@ use crate::{
     codec::Codec,
     proto::{
         Schema,
-        picked::{NEVER, PLAIN, PROST, SERDE, Sendable},
+        sendable::{NEVER, PLAIN, PROST, SERDE, Sendable, Way},
     },
     status::Result,
 };
@@ -23,6 +23,7 @@ pub const MESSAGE: u8 = NEVER + 1;
 pub const BOXED: u8 = NEVER + 2;
 
 /// The functions of [`Message`] that write. Borrowed arguments have only these.
+#[allow(unnameable_types, reason = "generated code infers it")]
 pub trait Encode<const WAY: u8> {
     fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()>;
 
@@ -41,6 +42,7 @@ pub trait Encode<const WAY: u8> {
 }
 
 /// A type that a call can carry in the way with this number.
+#[allow(unnameable_types, reason = "generated code infers it")]
 pub trait Whole<const WAY: u8>: Encode<WAY> + Sized + Send + 'static {
     #[inline]
     fn into_encoded(self, _: Codec) -> Result<Bytes, Self> {
@@ -106,14 +108,14 @@ impl<M: Message> Whole<BOXED> for Box<M> {
 
 macro_rules! fields {
     ($($way:ident),*) => {$(
-        impl<T: Sendable<$way>> Encode<$way> for T {
+        impl<T: Sendable<Way<$way>>> Encode<$way> for T {
             #[inline]
             fn encode(&self, _: Codec, out: &mut BytesMut) -> Result<()> {
                 encode_single::<T::Via, T>(self, out)
             }
         }
 
-        impl<T: Sendable<$way> + Send + 'static> Whole<$way> for T {
+        impl<T: Sendable<Way<$way>> + Send + 'static> Whole<$way> for T {
             #[inline]
             fn decode(_: Codec, bytes: Bytes) -> Result<Self> {
                 decode_single::<T::Via, T>(&bytes)

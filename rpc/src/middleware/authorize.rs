@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    call::{Method, Peer, Request, Response},
+    call::{CallState, Method, Peer, Request, Response},
     dispatch::{Dispatch, Layer},
     metadata::Metadata,
     method::MethodDescriptor,
@@ -14,6 +14,9 @@ use crate::{
 /// Decides for each call whether it is permitted, before any request message is read. The decision also applies to methods that do not
 /// exist, so that unauthorized callers cannot find out which methods exist. Only the health probe of a group learns without this
 /// check that the server has no health service.
+///
+/// A server with this layer does not ask its clients for its ticket. It also asks the authorizer
+/// which connections it lists and calls.
 ///
 /// ```
 /// use blixard_rpc::{Result, Router, Status, middleware::{Authorize, Caller}};
@@ -88,7 +91,7 @@ pub struct Caller<'a> {
     peer: &'a Peer,
     method: &'a Method,
     metadata: &'a Metadata,
-    session: Option<&'a Session>,
+    state: &'a CallState,
 }
 
 impl Caller<'_> {
@@ -116,13 +119,20 @@ impl Caller<'_> {
         self.metadata
     }
 
+    /// Returns `true` if no client makes this call, and the server only asks whether a connection belongs to its
+    /// peers. Answer as for a call, but do not log or count it.
+    #[must_use]
+    pub fn is_question(&self) -> bool {
+        self.state.rare().is_some_and(|rare| rare.is_question)
+    }
+
     /// Returns the connection of the caller, with the values that its admission or its login has set.
     ///
     /// # Errors
     /// Returns the error of [`Context::session`](crate::Context::session), and `UNAVAILABLE` if the
     /// connection has ended.
     pub fn session(&self) -> Result<&Session> {
-        let session = self.session.ok_or_else(Session::unknown)?;
+        let session = Session::of_call(self.state)?;
         session.check_alive().map(|()| session)
     }
 }
@@ -135,6 +145,10 @@ impl<A: Authorizer> Layer for Authorize<A> {
             inner,
             authorizer: Arc::clone(&self.0),
         }
+    }
+
+    fn is_rule(&self) -> bool {
+        true
     }
 }
 
@@ -162,6 +176,7 @@ impl<D: Dispatch, A: Authorizer> Dispatch for Authorized<D, A> {
             peer,
             method,
             metadata,
+            state,
             ..
         } = &request;
         self.authorizer
@@ -169,7 +184,7 @@ impl<D: Dispatch, A: Authorizer> Dispatch for Authorized<D, A> {
                 peer,
                 method,
                 metadata,
-                session: request.extension(),
+                state,
             })
             .await?;
         self.inner.dispatch(request).await

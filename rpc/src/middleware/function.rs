@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use futures_util::TryFutureExt as _;
 
 use crate::{
-    call::{Request, Response},
+    call::{Original, Request, Response},
     dispatch::{Channel, Dispatch, Layer},
     status::Result,
 };
@@ -59,7 +59,7 @@ where
     fn layer<D: Dispatch>(&self, inner: D) -> ByFn<F> {
         ByFn {
             function: Arc::clone(&self.0),
-            next: Next(Arc::new(Channel::new(inner))),
+            inner: Arc::new(Channel::new(inner)),
         }
     }
 }
@@ -67,7 +67,7 @@ where
 /// A dispatch that passes its calls to a function. See [`from_fn`].
 pub struct ByFn<F> {
     function: Arc<F>,
-    next: Next,
+    inner: Arc<Channel>,
 }
 
 impl<F, Fut> Dispatch for ByFn<F>
@@ -77,25 +77,42 @@ where
 {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.attempt.executions.watch();
-        (self.function)(request, self.next.clone()).map_err(check)
+        let next = Next {
+            channel: Arc::clone(&self.inner),
+            original: Some(Original::of(&mut request)),
+        };
+        (self.function)(request, next).map_err(check)
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {
-        Some(&self.next.0)
+        Some(&self.inner)
     }
 }
 
 /// The next step of a call: the remaining layers, and then the service or the connection.
 #[derive(Clone, Debug)]
-pub struct Next(pub(super) Arc<Channel>);
+pub struct Next {
+    pub(super) channel: Arc<Channel>,
+    pub(super) original: Option<Original>,
+}
 
 impl Next {
-    /// Continues the call.
+    /// Continues the call. If the layer has built a new request, that request gets the caller and the checks of the original one.
     ///
     /// # Errors
     /// Returns the status of a call that failed before it had a response.
-    pub async fn run(self, request: Request) -> Result<Response> {
-        self.0.dispatch(request).await
+    pub fn run(self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        self.complete(&mut request);
+        // The future does not keep the original.
+        let channel = self.channel;
+        async move { channel.dispatch(request).await }
+    }
+
+    #[inline]
+    pub(super) fn complete(&self, request: &mut Request) {
+        if let Some(original) = &self.original {
+            original.pass_to(request);
+        }
     }
 }
 
@@ -109,7 +126,7 @@ impl<F> Clone for ByFn<F> {
     fn clone(&self) -> Self {
         Self {
             function: Arc::clone(&self.function),
-            next: self.next.clone(),
+            inner: Arc::clone(&self.inner),
         }
     }
 }

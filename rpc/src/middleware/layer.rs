@@ -36,6 +36,14 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
         lowest([self.outer.standing(peer), self.inner.standing(peer)])
     }
 
+    fn is_rule(&self) -> bool {
+        self.outer.is_rule() || self.inner.is_rule()
+    }
+
+    fn authorizers(&self, inner: Option<Channel>) -> Option<Channel> {
+        self.outer.authorizers(self.inner.authorizers(inner))
+    }
+
     fn reverse(&self, channel: Channel) -> Channel {
         self.inner.reverse(self.outer.reverse(channel))
     }

@@ -8,9 +8,10 @@ use std::{
     },
 };
 
+use crate::oneway::SequenceSlot;
 use crate::{
-    admission::{Place, Places},
-    call::{Expiry, Method, Observer, Request, Response, Side, Ticket, Unsent, observe},
+    admission::{CallLimiter, LimiterPermit},
+    call::{Expiry, Method, Observer, Request, Reroute, Response, Side, observe},
     code::Code,
     dispatch::{Dispatch, Layer},
     platform::Instant,
@@ -32,7 +33,7 @@ struct State {
     name: &'static str,
     max: usize,
     queue: usize,
-    places: Arc<Places>,
+    places: Arc<CallLimiter>,
     waiting: AtomicUsize,
 }
 
@@ -50,7 +51,7 @@ impl Limit {
             name,
             max,
             queue,
-            places: Arc::new(Places::new(max)),
+            places: Arc::new(CallLimiter::new(max)),
             waiting: AtomicUsize::new(0),
         }))
     }
@@ -71,8 +72,8 @@ impl Limit {
         &self,
         method: &Method,
         deadline: Option<Instant>,
-        unsent: &Unsent,
-    ) -> Result<Place> {
+        reroute: &Reroute,
+    ) -> Result<LimiterPermit> {
         let places = &self.0.places;
         if !places.try_enter() && !places.try_enter_spare() {
             let _queued = QueuePlace::take(&self.0, method.path())?;
@@ -82,11 +83,11 @@ impl Limit {
                 Ok(())
             };
             expiry
-                .run(pin!(unsent.clone().wait(entered)))
+                .run(pin!(reroute.clone().wait(entered)))
                 .await
                 .map_err(Status::with_not_accepted)?;
         }
-        Ok(Place::entered(places))
+        Ok(LimiterPermit::entered(places))
     }
 }
 
@@ -143,14 +144,11 @@ impl<D: Dispatch> Dispatch for Limited<D> {
             let place = pin!(self.limit.acquire(
                 &request.method,
                 deadline,
-                &request.attempt.unsent
+                &request.attempt.reroute
             ));
-            let ticket = request
-                .is_oneway()
-                .then(|| request.extensions.get::<Arc<Ticket>>())
-                .flatten();
-            Some(match ticket {
-                Some(ticket) => ticket.in_order(place).await?,
+            let slot = SequenceSlot::of(&request.state);
+            Some(match slot {
+                Some(slot) => slot.in_order(place).await?,
                 None => place.await?,
             })
         };
@@ -162,7 +160,7 @@ impl<D: Dispatch> Dispatch for Limited<D> {
     }
 }
 
-struct Running(Option<Place>);
+struct Running(Option<LimiterPermit>);
 
 impl Observer for Running {
     fn end(&mut self, _: Code) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    call::{Observer, Request, Response, counted, observe},
+    call::{Observer, Part, Request, Response, observe},
     code::Code,
     dispatch::{Channel, Dispatch, Layer},
     observe::{MethodMetrics, Metrics, Side},
@@ -86,7 +86,11 @@ impl<D: Dispatch> Dispatch for Measured<D> {
                 count(&method, message.len());
             } else if request.body.is_stream() {
                 let method = Arc::clone(&method);
-                request.body = counted(request.body, move |bytes| count(&method, bytes));
+                request.body.observe(move |part| {
+                    if let Ok(Part::Messages(batch)) = part {
+                        batch.lengths().for_each(|bytes| count(&method, bytes));
+                    }
+                });
             }
             let call = CallMetrics {
                 method,

@@ -14,11 +14,7 @@ mod measure;
 mod policy;
 mod retry;
 #[cfg_attr(
-    not(any(
-        feature = "opentelemetry",
-        feature = "opentelemetry-0-32",
-        feature = "opentelemetry-0-33"
-    )),
+    not(any(feature = "opentelemetry-0-32", feature = "opentelemetry-0-33")),
     allow(unused, reason = "no version is enabled")
 )]
 mod telemetry;

@@ -1,13 +1,13 @@
 //! [`Retry`]: sends failed calls again where that is safe.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use super::policy::{MethodPolicy, Rules};
 use crate::{
     backoff::Backoff,
-    call::{Request, Response},
+    call::{Request, Response, Retrier, Wait},
     code::Code,
     dispatch::{Dispatch, Layer},
+    retry::{RetryRule, Retrying},
     status::Result,
 };
 
@@ -22,12 +22,11 @@ use crate::{
 ///
 /// A [pooled channel](crate::PooledChannel) already retries idempotent methods. This layer replaces these retries, except
 /// for calls with a stream of requests. Use it to change the number of attempts, the back-off or the codes, or for channels
-/// without a pool. It is a preset of [`CallPolicy`](super::CallPolicy), which can also repeat other methods.
+/// without a pool. [`CallPolicy`](super::CallPolicy) can also repeat other methods. If a call passes several of these layers, only the first
+/// one repeats it.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
-    max_attempts: u32,
-    backoff: Backoff,
-    codes: u32,
+    rule: RetryRule,
     waits: bool,
 }
 
@@ -39,12 +38,7 @@ impl Retry {
     #[must_use]
     pub const fn new() -> Self {
         Self {
-            max_attempts: 4,
-            backoff: Backoff {
-                first: Duration::from_millis(100),
-                longest: Duration::from_secs(2),
-            },
-            codes: bit(Code::Unavailable),
+            rule: RetryRule::DEFAULT,
             waits: true,
         }
     }
@@ -53,7 +47,7 @@ impl Retry {
     /// their server. The default is 4.
     #[must_use]
     pub const fn max_attempts(mut self, max: u32) -> Self {
-        self.max_attempts = max;
+        self.rule.max_attempts = max;
         self.waits = false;
         self
     }
@@ -61,14 +55,14 @@ impl Retry {
     /// Sets the delays between attempts. The default is 100 ms, doubling up to 2 seconds.
     #[must_use]
     pub const fn backoff(mut self, backoff: Backoff) -> Self {
-        self.backoff = backoff;
+        self.rule.backoff = backoff;
         self
     }
 
     /// Also retries calls that failed with this code, under the same conditions.
     #[must_use]
     pub const fn on(mut self, code: Code) -> Self {
-        self.codes |= bit(code);
+        self.rule.codes = self.rule.codes.with(code);
         self
     }
 }
@@ -83,15 +77,14 @@ impl Layer for Retry {
     type Dispatch<D: Dispatch> = Retried<D>;
 
     fn layer<D: Dispatch>(&self, inner: D) -> Retried<D> {
-        let codes = (0..u32::BITS)
-            .filter(|it| self.codes >> it & 1 == 1)
-            .map(Code::from_number);
-        let policy = MethodPolicy::cautious(self.waits)
-            .retry(self.max_attempts, codes)
-            .backoff(self.backoff.first, self.backoff.longest, 2.0);
         Retried {
             inner,
-            rules: Rules::new(policy),
+            waits: self.waits,
+            retrying: Retrying {
+                rule: self.rule,
+                throttle: None,
+                kept_bytes: Arc::default(),
+            },
         }
     }
 }
@@ -100,19 +93,22 @@ impl Layer for Retry {
 #[derive(Clone, Debug)]
 pub struct Retried<D> {
     inner: D,
-    rules: Rules,
+    waits: bool,
+    retrying: Retrying,
 }
 
 impl<D: Dispatch> Dispatch for Retried<D> {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        self.rules.call(&self.inner, request, None)
+    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
+        let attempt = &mut request.attempt;
+        // A layer above may have a better alternative than waiting.
+        if self.waits && request.deadline.is_some() && matches!(attempt.retrier, Retrier::Pool) {
+            attempt.wait = attempt.wait.max(Wait::Yes);
+        }
+        let applies = request.body.as_one().is_some();
+        self.retrying.call(&self.inner, request, applies, None)
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {
         Some(&self.inner)
     }
-}
-
-const fn bit(code: Code) -> u32 {
-    1 << code as u32
 }

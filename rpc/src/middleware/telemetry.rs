@@ -118,8 +118,6 @@ macro_rules! version {
 
         fn end(span: &Span, side: Side, code: Code) {
             span.set_attribute("rpc.status_code", code.name());
-            // The name before version 1.45 of the conventions, which dashboards may use.
-            span.set_attribute("rpc.response.status_code", code.name());
             if is_error(side, code) {
                 span.set_attribute("error.type", code.name());
                 span.set_status(Status::error(""));
@@ -131,8 +129,6 @@ macro_rules! version {
 }
 
 const VERSIONS: &[Version] = &[
-    #[cfg(feature = "opentelemetry")]
-    version!(opentelemetry, tracing_opentelemetry),
     #[cfg(feature = "opentelemetry-0-32")]
     version!(opentelemetry_0_32, tracing_opentelemetry_0_33),
     #[cfg(feature = "opentelemetry-0-33")]

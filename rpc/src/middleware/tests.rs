@@ -1,5 +1,6 @@
 //! Tests of the layers with the service of the fixture.
 
+use crate::dispatch::Terminal as _;
 use std::{
     future::poll_fn,
     sync::{
@@ -17,7 +18,7 @@ use super::*;
 use crate::{
     CallOptions, Channel, Code, Dispatch, Layer, Memory, Message, Result, Router, Status,
     backoff::Backoff,
-    call::{Batch, Body, Codec, Method, Recall, Request, Response},
+    call::{Batch, Body, Codec, Method, Request, RerouteSignal, Response},
     client::Client,
     fixture::*,
     observe::{Metrics, TraceContext},
@@ -287,14 +288,14 @@ async fn retries_back_off_are_counted_and_respect_the_deadline() {
 }
 
 /// Withdraws a call after a second while it waits in a layer. Returns the status and the duration of the call.
-async fn recalled(channel: impl Dispatch, index: usize) -> (Status, Duration) {
+async fn rerouted(channel: impl Dispatch, index: usize) -> (Status, Duration) {
     let mut request = Request::new(method(index), Codec::Protobuf, Body::one("".into()));
-    let recall = Arc::new(Recall::default());
-    request.attempt.unsent = recall.calls();
+    let signal = Arc::new(RerouteSignal::default());
+    request.attempt.reroute = signal.calls();
     let (began, call) = (Instant::now(), channel.dispatch(request));
     let (answer, ()) = tokio::join!(call, async {
         tokio::time::sleep(SECOND).await;
-        recall.set(true);
+        signal.set(true);
     });
     (answer.unwrap_err(), began.elapsed())
 }
@@ -305,7 +306,7 @@ async fn waiting_calls_can_be_withdrawn() {
     let server = Channel::new(Memory::new(EchoServer::new(Script::default())));
     let client = Client::new(Channel::new(limit.layer(server.clone())));
     let first = client.count("1 hang").await.unwrap();
-    let (status, took) = recalled(limit.layer(server), UNARY).await;
+    let (status, took) = rerouted(limit.layer(server), UNARY).await;
     assert_eq!(
         (status.code(), status.was_accepted(), took),
         (Code::Unavailable, false, SECOND)
@@ -322,7 +323,7 @@ async fn waiting_calls_can_be_withdrawn() {
     let lost: fn() -> Status = || Status::unavailable("lost");
     for (index, failure, was_accepted) in [(UNARY, refused, false), (IDEMPOTENT, lost, true)] {
         let (_, flaky) = flaky(2, failure);
-        let (status, took) = recalled(slow.layer(Arc::clone(&flaky)), index).await;
+        let (status, took) = rerouted(slow.layer(Arc::clone(&flaky)), index).await;
         assert_eq!(
             (status.code(), status.was_accepted(), took),
             (Code::Unavailable, was_accepted, SECOND)

@@ -13,7 +13,7 @@ use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Ela
 
 use super::function::Next;
 use crate::{
-    call::{Expiry, Request, Response, Side},
+    call::{Expiry, Original, Request, Response, Side},
     dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState},
     platform::lock,
     status::{Result, Status},
@@ -27,7 +27,7 @@ use crate::{
 /// so a stream of responses does not count.
 ///
 /// A timeout becomes `DEADLINE_EXCEEDED`, and a shed call `RESOURCE_EXHAUSTED`. A [`Status`] stays as it
-/// is, and any other error becomes `UNKNOWN`.
+/// is, and any other error becomes `UNKNOWN`, with its text only in the log of the server.
 pub const fn from_tower<L>(layer: L) -> FromTower<L> {
     FromTower(layer)
 }
@@ -52,7 +52,10 @@ where
         let shared = state.get(|| {
             let onward = Onward::default();
             Shared {
-                service: Mutex::new(self.0.layer(Next(Arc::new(Channel::new(onward.clone()))))),
+                service: Mutex::new(self.0.layer(Next {
+                    channel: Arc::new(Channel::new(onward.clone())),
+                    original: None,
+                })),
                 onward,
             }
         });
@@ -71,26 +74,33 @@ struct Towered<S> {
 #[derive(Clone, Default)]
 struct Onward(Arc<std::sync::Mutex<Vec<Weak<Channel>>>>);
 
-/// Follows a request to another task, as in tower's `Buffer`. It ends up in the context of
-/// the handler, and a service that keeps a context must not keep itself alive.
-struct Entered(Weak<Channel>);
-
 tokio::task_local! {
     /// Follows a task to another request, as in tower's `Retry`.
-    static ENTERED: Arc<Channel>;
+    static ENTERED: Next;
 }
 
 impl Dispatch for Onward {
-    async fn dispatch(&self, request: Request) -> Result<Response> {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let entered = request
-            .extension::<Entered>()
-            .map(|it| {
-                it.0.upgrade()
+            .state
+            .rare()
+            .and_then(|rare| rare.behind_tower.as_ref())
+            .map(|behind| {
+                behind
+                    .upgrade()
+                    .and_then(|behind| behind.downcast().ok())
                     .ok_or_else(|| Status::cancelled("the caller has dropped its channel"))
             })
             .transpose()?;
         let inner = entered
-            .or_else(|| ENTERED.try_with(Arc::clone).ok())
+            .or_else(|| {
+                ENTERED
+                    .try_with(|next| {
+                        next.complete(&mut request);
+                        Arc::clone(&next.channel)
+                    })
+                    .ok()
+            })
             .or_else(|| {
                 let mut all = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
                 all.pop().filter(|_| all.is_empty())
@@ -118,7 +128,11 @@ where
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let check = request.attempt.executions.watch();
         let mut expiry = Expiry::new(request.method.clone(), Side::Queue, request.deadline, None)?;
-        request.set_extension(Entered(Arc::downgrade(&self.inner)));
+        let next = Next {
+            channel: Arc::clone(&self.inner),
+            original: Some(Original::of(&mut request)),
+        };
+        request.state.rare_mut().behind_tower = Some(Arc::downgrade(&self.inner) as _);
         let begin = async {
             let mut service = self.shared.service.lock().await;
             poll_fn(|cx| service.poll_ready(cx)).await.map_err(status)?;
@@ -129,7 +143,7 @@ where
             .await
             .map_err(Status::with_not_accepted)?;
         ENTERED
-            .scope(Arc::clone(&self.inner), call)
+            .scope(next, call)
             .await
             .map_err(status)
             .map_err(check)
@@ -149,8 +163,9 @@ impl Service<Request> for Next {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request) -> Self::Future {
-        self.0.owned(request)
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        self.complete(&mut request);
+        self.channel.owned(request)
     }
 }
 
@@ -162,6 +177,8 @@ fn status(error: impl Into<BoxError>) -> Status {
         Err(error) if error.is::<Overloaded>() => {
             Status::resource_exhausted(of_layer(&error)).with_not_accepted()
         }
-        Err(error) => Status::unknown(of_layer(&error)).with_source(error),
+        Err(error) => Status::unknown(of_layer(&error))
+            .into_private()
+            .with_source(error),
     }
 }

@@ -24,13 +24,12 @@ use crate::{
 ///
 /// | feature | `opentelemetry` | `tracing-opentelemetry` |
 /// |---|---|---|
-/// | `opentelemetry` | 0.31 | 0.32 |
 /// | `opentelemetry-0-32` | 0.32 | 0.33 |
 /// | `opentelemetry-0-33` | 0.33 | 0.34 |
 ///
 /// An exported span is named after its method (`demo.v1.Greeter/Greet`), and has the kind client or server. Its attributes are
-/// `rpc.system.name` (`blixard_rpc`), `rpc.method`, `rpc.status_code` (also under its former name
-/// `rpc.response.status_code`), `rpc.method_original` for unknown methods and, after a failure, `error.type`. Servers add
+/// `rpc.system.name` (`blixard_rpc`), `rpc.method`, `rpc.status_code`, `rpc.method_original` for unknown methods and,
+/// after a failure, `error.type`. Servers add
 /// `network.peer.address` and `network.peer.port` for callers without a key or a certificate. Over gRPC, they add
 /// `server.address` and `server.port`, which a layer of a client does not know.
 #[derive(Clone, Copy, Debug)]

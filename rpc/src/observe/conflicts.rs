@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::log_limiter::LogLimiter;
+use crate::text::LogLimiter;
 
 pub(super) fn schema_conflicts_total() -> u64 {
     CONFLICTS.load(Ordering::Relaxed)

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::log_limiter::LogLimiter;
 use crate::status::Status;
+use crate::text::LogLimiter;
 
 /// Returns the number of one-way calls of this process that were dropped before they were queued, or refused.
 #[must_use]

@@ -5,6 +5,10 @@ use std::{
     fmt,
     future::poll_fn,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
@@ -25,11 +29,13 @@ pub struct Answers<'a, M, T, E = Status> {
     unsent: Box<dyn ExactSizeIterator<Item = Call<'a, M, T, E>> + Send + 'a>,
     in_flight: FuturesUnordered<Call<'a, M, T, E>>,
     concurrency: usize,
+    /// Whether a quorum reads the results, so that one-way calls must be handled first.
+    is_counted: Arc<AtomicBool>,
 }
 
-type Call<'a, M, T, E> = BoxFuture<'a, (M, Result<T, E>, ServerId)>;
+type Call<'a, M, T, E> = BoxFuture<'a, Answer<M, T, E>>;
 
-impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
+impl<'a, M: Send + 'a, T: Send + 'a, E: Send + 'a> Answers<'a, M, T, E> {
     /// Runs a clone of `call` with the channel of each member. Use it to call a selection of peers.
     pub fn new<F>(
         members: impl IntoIterator<Item = (M, Channel)>,
@@ -39,15 +45,38 @@ impl<'a, M: Send + 'a, T, E> Answers<'a, M, T, E> {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         let members = Vec::from_iter(members).into_iter();
+        let is_counted = Arc::<AtomicBool>::default();
+        let counts = Arc::clone(&is_counted);
         let calls = members.map(move |(member, channel)| {
             let server = ServerId::default();
-            let asking = channel.wrap(|it| Asking(it, server.clone()));
-            call.clone()(asking).map(|it| (member, it, server)).boxed()
+            // A new handle, which has only the one-way calls of this answer.
+            let asking = Channel::new(Asking(channel, server.clone()));
+            let deliveries = Arc::clone(&asking.deliveries);
+            let (own_before, all_before) = deliveries.failures();
+            let (answer, is_counted) = (call.clone()(asking), Arc::clone(&counts));
+
+            let flush = async move {
+                if !is_counted.load(Relaxed) {
+                    return Ok(server);
+                }
+                deliveries.settled().await;
+                // A call that fails above a layer of the caller never reaches this handle, and shows only at the member.
+                let is_unseen = server.0.get().is_none();
+                let (own, all) = deliveries.failures();
+                if own > own_before || is_unseen && all > all_before {
+                    deliveries.report(all_before)?;
+                }
+                Ok(server)
+            };
+            answer
+                .then(move |result| flush.map(move |server| (member, result, server)))
+                .boxed()
         });
         Self {
             unsent: Box::new(calls),
             in_flight: FuturesUnordered::new(),
             concurrency: CONCURRENCY,
+            is_counted,
         }
     }
 }
@@ -96,7 +125,7 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
 
     /// Waits for `count` successful answers, which need not be equal. The other results can be read afterwards.
     ///
-    /// A server with several addresses counts once, [as far as it is recognized](crate::guide::groups#quorums).
+    /// A one-way call counts when the member has handled it. A server with several addresses counts once, [as far as it is recognized](crate::guide::groups#quorums).
     ///
     /// # Errors
     /// Fails as soon as too few members remain, with the code and the reason of the last failure.
@@ -109,12 +138,13 @@ impl<M: fmt::Display, T, E: Into<Status>> Answers<'_, M, T, E> {
                  peer counts only if it offers services)"
             )));
         }
+        self.is_counted.store(true, Relaxed);
         let mut servers = HashSet::new();
         while answers.len() < count
             && let Some((member, result, server)) = poll_fn(|cx| self.poll_answer(cx)).await
         {
             let result = result.map_err(Into::<Status>::into).and_then(|answer| {
-                match server.0.get() {
+                match server?.0.get() {
                     Some(id) if !servers.insert(id.clone()) => Err(Status::failed_precondition(
                         "the same server has answered at another address; list it only once",
                     )),
@@ -160,4 +190,5 @@ impl<M, T, E> fmt::Debug for Answers<'_, M, T, E> {
 /// Default number of calls in flight. All members of a `Group` are then called at once.
 const CONCURRENCY: usize = 256;
 
-type Answer<M, T, E> = (M, Result<T, E>, ServerId);
+/// A member, its result, and its server or the failure of its one-way calls.
+type Answer<M, T, E> = (M, Result<T, E>, Result<ServerId>);

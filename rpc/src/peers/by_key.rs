@@ -2,13 +2,14 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use super::{answers::Answers, registry::ConnectedPeers};
+use super::{answers::Answers, registry::ConnectedPeers, session::Session};
+use crate::retry::{Policy, Replayable, send};
 use crate::{
-    call::{Codec, Kept, Peer, Policy, Request, Response, Wait, send},
+    call::{Codec, Peer, Request, Response, Wait},
     code::Code,
     connection::ChannelState,
     connection::Destination,
-    dispatch::{BoxFuture, Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
     method::ServiceDescriptor,
     platform::timeout_at,
     size_limits::SizeLimits,
@@ -33,7 +34,7 @@ impl ConnectedPeers {
     }
 
     /// Calls each connected peer that offers services once. See [`Answers`].
-    pub fn call_all<'a, T, E, F>(
+    pub fn call_all<'a, T: Send + 'a, E: Send + 'a, F>(
         &self,
         call: impl FnOnce(Channel) -> F + Clone + Send + 'a,
     ) -> Answers<'a, Peer, T, E>
@@ -52,17 +53,23 @@ struct ByKey {
 }
 
 impl ByKey {
-    fn current(&self) -> Result<Channel> {
-        let session = self.peers.newest(&self.peer).ok_or_else(|| {
+    fn session(&self) -> Result<Session> {
+        self.peers.newest(&self.peer).ok_or_else(|| {
             Status::unavailable(format!("the peer {} is not connected", self.peer))
                 .with_not_accepted()
-        });
-        session?.offered()
+        })
+    }
+
+    fn current(&self) -> Result<Channel> {
+        self.session()?.offered()
     }
 
     fn call(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
-        match self.current() {
-            Ok(channel) => channel.owned(request),
+        match self
+            .session()
+            .and_then(|session| Ok((session.offered()?, session)))
+        {
+            Ok((channel, session)) => session.call(&channel, request),
             Err(status) => Box::pin(ready(Err(status))),
         }
     }
@@ -80,6 +87,13 @@ impl Dispatch for ByKey {
         self.call(request)
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for ByKey {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         let channel = self.current();
         channel.map_or(Codec::Protobuf, |it| it.codec(service))
@@ -101,7 +115,7 @@ impl Dispatch for ByKey {
 
 /// The attempts of a call that waits for its peer.
 impl Policy for &ByKey {
-    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Replayable<'_>) -> Result<Response> {
         let is_absent = || {
             self.current()
                 .is_err_and(|it| it.code() == Code::Unavailable)

@@ -29,9 +29,7 @@ impl ServerId {
         request: Request,
         call: impl FnOnce(Request) -> BoxFuture<'a, Result<Response>>,
     ) -> BoxFuture<'a, Result<Response>> {
-        let Some(this) =
-            this.filter(|_| !request.metadata.is_empty() && request.metadata.get(KEY).is_some())
-        else {
+        let Some(this) = this.filter(|_| Self::is_asked(&request)) else {
             return call(request);
         };
         let identity = this
@@ -47,6 +45,11 @@ impl ServerId {
             result
         }))
     }
+
+    #[inline]
+    pub(crate) fn is_asked(request: &Request) -> bool {
+        !request.metadata.is_empty() && request.metadata.get(KEY).is_some()
+    }
 }
 
 /// A channel that learns the identity of its server from the first response.
@@ -55,6 +58,7 @@ pub(super) struct Asking(pub(super) Channel, pub(super) ServerId);
 impl Dispatch for Asking {
     async fn dispatch(&self, mut request: Request) -> Result<Response> {
         request.metadata.set(KEY, QUESTION.into());
+
         let mut result = self.0.dispatch(request).await;
         if let Some(metadata) = metadata_of(&mut result) {
             metadata

@@ -86,7 +86,7 @@ pub(crate) fn shortened(text: &str) -> &str {
 }
 
 /// Number of disconnects, and of refusals, that a server remembers.
-pub const MAX_INCIDENTS: usize = 256;
+pub(super) const MAX_INCIDENTS: usize = 256;
 
 /// Length at which a reason, a method or the name of a peer is cut.
 const MAX_TEXT_BYTES: usize = 512;

@@ -7,20 +7,21 @@ mod identity;
 mod journal;
 mod presence;
 mod registry;
+mod revocable;
+mod revocations;
+mod rule;
 mod session;
 
-#[cfg(feature = "grpc")]
-pub(crate) use activity::Listed;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use activity::Traffic;
 pub(crate) use activity::{Activity, Running};
 pub use answers::Answers;
 pub(crate) use identity::ServerId;
-pub use journal::MAX_INCIDENTS;
 pub(crate) use journal::{Incidents, shortened};
-pub use presence::ADMISSION_TIMEOUT;
-pub(crate) use presence::{Presence, Roles};
-pub use registry::{ConnectedPeers, MAX_UNREAD_EVENTS, PeerEvent};
+pub(crate) use presence::{Presence, Rights};
+pub use registry::{ConnectedPeers, PeerEvent};
+pub(crate) use revocable::Revocable;
+pub(crate) use rule::Rule;
 pub(crate) use session::Offer;
 pub use session::Session;
 

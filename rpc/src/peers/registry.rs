@@ -9,13 +9,21 @@ use std::{
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::{activity::Activity, journal::Journal, session::Session};
+use super::{
+    activity::Activity,
+    journal::Journal,
+    revocable::Revocable,
+    revocations::{Revocations, identity},
+    session::Session,
+};
 use crate::{
     call::Peer,
     connection::Events,
     connection::{Destination, NetworkPath},
+    platform::StateFile,
     size_limits::SizeLimits,
-    status::Status,
+    status::{Result, Status},
+    text::warn,
 };
 
 /// The peers that are connected to a server, on all its transports. Clones share the list.
@@ -23,9 +31,9 @@ use crate::{
 /// `server.peers()` returns the list of a running server. If handlers need it, create it first and
 /// pass it to [`Router::peers`](crate::Router::peers).
 ///
-/// Everyone who can connect is listed, and receives [`call_all`](Self::call_all) if it offers
-/// services. [`Authorize`](crate::middleware::Authorize) checks only the calls of a peer. Use
-/// [`only`](Self::only) to leave strangers out. A server with roles lists only peers with a role.
+/// The list has the peers that the server has admitted: those with its ticket, or those that its rule accepts. The server
+/// asks its [`Authorize`](crate::middleware::Authorize) layers, unless [`only`](Self::only) chooses the peers. A
+/// server with roles lists only peers with a role.
 ///
 /// # Examples
 /// ```
@@ -44,6 +52,7 @@ use crate::{
 pub struct ConnectedPeers {
     state: Arc<RwLock<State>>,
     only: Option<Arc<Filter>>,
+    revocations: Arc<Revocations>,
 }
 
 type Filter = dyn Fn(&Peer) -> bool + Send + Sync;
@@ -52,11 +61,12 @@ type Filter = dyn Fn(&Peer) -> bool + Send + Sync;
 struct State {
     /// All connections by their numbers, including those that are not admitted or not listed.
     open: BTreeMap<u64, Session>,
-    revoked: HashMap<Peer, Status>,
+
     journal: Option<Arc<Journal>>,
     /// The listed sessions of each peer, oldest first. The number orders the peers by their arrival.
     sessions: HashMap<Peer, (u64, Vec<Session>)>,
     arrivals: u64,
+    has_explained: bool,
     /// These outlast their connections, so that a later flush reports the calls that were lost.
     destinations: HashMap<Peer, Destination>,
     /// Limits of the server.
@@ -81,7 +91,7 @@ pub enum PeerEvent {
 }
 
 /// Number of events by which a listener may lag before it gets [`PeerEvent::Missed`].
-pub const MAX_UNREAD_EVENTS: usize = 16_384;
+pub(super) const MAX_UNREAD_EVENTS: usize = 16_384;
 
 /// Number of peers without a connection or a channel whose lost one-way calls are kept for a flush.
 const MAX_UNFLUSHED_PEERS: usize = 16_384;
@@ -94,7 +104,7 @@ impl ConnectedPeers {
     }
 
     /// Creates a list of those peers that `accept` accepts. Others are still served, so that they can
-    /// enrol, and are listed within a second once `accept` accepts them.
+    /// enrol, and are listed within a second once `accept` accepts them. `Authorize` is not asked.
     ///
     /// A connection stays listed until it ends. Use [`revoke`](Self::revoke) to end it.
     pub fn only(accept: impl Fn(&Peer) -> bool + Send + Sync + 'static) -> Self {
@@ -151,26 +161,40 @@ impl ConnectedPeers {
     /// and this reason. An address includes all its ports. The caller on a local socket includes all processes of its
     /// user; pass [`Peer::process`] for a single process.
     ///
-    /// Revocations are not stored. After a restart, repeat them before the list is served.
+    /// The calls of the peer also end in memory, and inside a server of tonic or axum. Channels with which the program has dialled the
+    /// peer stay open.
     ///
-    /// The server must own a connection to close it. In memory, and inside a server of tonic or axum, only
-    /// further calls are refused. Channels with which the program has dialled the peer stay open.
+    /// A server that was given its key or its certificate stores the revocation before this method returns: beside its key file, with the extension
+    /// `.revoked`, or else in `blixard-rpc` in the user's folder for the state of programs (`~/.local/state`). Other servers name a file with
+    /// [`store_revocations`](Self::store_revocations).
     pub fn revoke(&self, peer: impl Into<Peer>, reason: &str) -> usize {
-        let (peer, reason) = (
-            identity(&peer.into()),
-            Status::permission_denied(format!("revoked: {reason}")),
-        );
+        let peer = identity(&peer.into());
         // A new connection finds this entry, or is already among the open ones.
-        self.write().revoked.insert(peer.clone(), reason.clone());
+        let reason = self.revocations.add(&peer, reason);
         self.end(|it| identity(it) == peer || peer.includes(it), &reason)
     }
 
     /// Undoes [`revoke`](Self::revoke), and returns whether the peer was revoked.
     pub fn reinstate(&self, peer: impl Into<Peer>) -> bool {
-        self.write()
-            .revoked
-            .remove(&identity(&peer.into()))
-            .is_some()
+        self.revocations.remove(&identity(&peer.into()))
+    }
+
+    /// Keeps the revocations in this file, and applies those that it has. Call it before the server starts. It is needed for servers
+    /// that do not know their own key: those without iroh whose TLS is missing or comes from `from_config`, and those inside tonic or axum.
+    ///
+    /// # Errors
+    /// Returns `FAILED_PRECONDITION` if the file cannot be read or written, or has a line that names no peer.
+    pub fn store_revocations(&self, path: impl Into<std::path::PathBuf>) -> Result<()> {
+        self.store_in(StateFile::at(path.into()))
+    }
+
+    #[cfg(feature = "grpc-tls")]
+    pub(crate) fn is_stored(&self) -> bool {
+        self.revocations.is_stored()
+    }
+
+    pub(crate) fn store_in(&self, file: StateFile) -> Result<()> {
+        self.revocations.store_in(file)
     }
 
     fn end(&self, is_meant: impl Fn(&Peer) -> bool, reason: &Status) -> usize {
@@ -185,17 +209,11 @@ impl ConnectedPeers {
         sessions.len()
     }
 
-    /// Returns the refusal of a revoked peer.
-    pub(crate) fn revocation(&self, peer: &Peer) -> Option<Status> {
-        let revoked = &self.read().revoked;
-        let of_process = || match peer {
-            Peer::Local { process, .. } => revoked.get(&Peer::process((*process)?)),
-            _ => None,
-        };
-        revoked
-            .get(&identity(peer))
-            .or_else(of_process)
-            .map(|it| it.clone().with_not_accepted())
+    pub(crate) fn revocable(&self, peer: Peer) -> Revocable {
+        Revocable {
+            revocations: Arc::clone(&self.revocations),
+            peer,
+        }
     }
 
     /// Records the activity of all further connections.
@@ -246,7 +264,24 @@ impl ConnectedPeers {
         let callable = self.sessions().into_iter().filter(Session::is_callable);
         let mut peers = Vec::from_iter(callable.map(|it| it.peer().clone()));
         peers.dedup();
+        if peers.is_empty() && self.only.is_none() {
+            self.explain_empty_list();
+        }
         peers
+    }
+
+    /// Tells the author, once, why `call_all` reaches nobody although peers offer services.
+    #[cold]
+    fn explain_empty_list(&self) {
+        let has_offers = self
+            .connections()
+            .iter()
+            .any(|(session, _)| session.is_callable());
+        if has_offers && !std::mem::replace(&mut self.write().has_explained, true) {
+            warn(
+                "`call_all` leaves out the peers that the rule of the server has not accepted; if the rule cannot tell them from strangers, as when it needs a token, choose them with `ConnectedPeers::only`",
+            );
+        }
     }
 
     pub(super) fn destination(&self, peer: &Peer) -> Destination {
@@ -274,10 +309,14 @@ impl ConnectedPeers {
         let session = Session::new(peer, state.arrivals, activity, Some(unlist));
         state.open.insert(session.number(), session.clone());
         drop(state);
-        if let Some(reason) = self.revocation(session.peer()) {
-            session.end(reason);
+        if let Some(reason) = self.revocations.of(session.peer()) {
+            session.end(reason.with_not_accepted());
         }
         session
+    }
+
+    pub(super) const fn has_filter(&self) -> bool {
+        self.only.is_some()
     }
 
     pub(super) fn accepts(&self, peer: &Peer) -> bool {
@@ -383,15 +422,5 @@ impl State {
             // Fails if nobody listens.
             let _ = events.send(event);
         }
-    }
-}
-
-/// Returns the part of an identity that is the same on all transports and connections.
-fn identity(peer: &Peer) -> Peer {
-    match (peer.key(), peer) {
-        (Some(key), _) => Peer::Key(*key),
-        (None, Peer::Address(address)) => Peer::Address((address.ip().to_canonical(), 0).into()),
-        (None, Peer::Local { user: Some(id), .. }) => Peer::user(*id),
-        (None, _) => peer.clone(),
     }
 }

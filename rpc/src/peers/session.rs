@@ -5,18 +5,23 @@ use std::{
     fmt,
     future::ready,
     mem,
-    panic::RefUnwindSafe,
     sync::{Arc, LazyLock, Mutex},
     time::Duration,
 };
 
-use super::activity::Activity;
+use tokio::sync::Notify;
+
+use super::{
+    activity::Activity,
+    rule::{Proof, Rule},
+};
 use crate::{
-    call::{Codec, Context, Origin, Peer, Request, Response},
+    call::{Arrival, CallState, Codec, Context, Lifeline, Origin, Peer, Request, Response},
+    code::Code,
     connection::ChannelState,
     connection::Destination,
     connection::{Lifecycle, Phase},
-    dispatch::{BoxFuture, Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
     method::ServiceDescriptor,
     platform::Instant,
     platform::lock,
@@ -27,8 +32,8 @@ use crate::{
 /// One connection of a peer, with the values that handlers keep for it. Clones share the session.
 ///
 /// Handlers get it from [`Context::session`], layers from `request.extension::<Session>()`, and
-/// other code from [`ConnectedPeers`](super::ConnectedPeers). A client that reconnects has a new session. All clients
-/// behind a proxy share the sessions of that proxy.
+/// other code from [`ConnectedPeers`](super::ConnectedPeers). A client that reconnects has a new session. A call that a
+/// [`Relay`](crate::Relay) or a proxy has forwarded has none.
 ///
 /// # Examples
 /// ```
@@ -56,16 +61,17 @@ struct Inner {
     state: Mutex<State>,
     /// Ready from the first frame of the peer, and draining after the peer has ended its offer.
     lifecycle: Lifecycle,
+    /// Announces a new value, such as a login.
+    on_change: Notify,
 }
-
-// `Memory` had this auto trait in the release.  The phase is behind a lock.
-impl RefUnwindSafe for Inner {}
 
 #[derive(Default)]
 struct State {
     values: Vec<Arc<dyn Any + Send + Sync>>,
     offer: Option<Arc<LazyLock<Channel, Offer>>>,
     unlist: Option<Unlist>,
+    /// The reason for which the rule has listed the peer. It is checked again before each call to the peer, so that a change applies at once.
+    proof: Option<Proof>,
     /// Time at which the same peer has last offered its services on a newer connection, and the number
     /// of checks that have found packets on this one since.
     superseded: Option<(Instant, u8)>,
@@ -99,6 +105,7 @@ impl Session {
                 ..State::default()
             }),
             lifecycle: Lifecycle::new(Destination::one_of_many()),
+            on_change: Notify::new(),
         }))
     }
 
@@ -134,6 +141,7 @@ impl Session {
         // The destructor of a value may use the session.
         drop(state);
         drop(replaced);
+        self.0.on_change.notify_waiters();
     }
 
     /// Returns the value of this type.
@@ -172,6 +180,53 @@ impl Session {
         &self.0.lifecycle
     }
 
+    /// Completes at the next call of [`set`](Self::set).
+    pub(super) async fn changed(&self) {
+        self.0.on_change.notified().await;
+    }
+
+    pub(super) async fn examine(&self, rule: &Rule) -> Option<Proof> {
+        let empty = |peer| Self::new(peer, 0, None, None).arrival(Arrival::default());
+        rule.examine(&self.arrival(Arrival::default()), empty).await
+    }
+
+    pub(super) fn set_proof(&self, proof: Option<Proof>) {
+        lock(&self.0.state).proof = proof;
+    }
+
+    /// Sends a call that the server begins on the channel of the transport, if the rule still accepts the peer.
+    pub(super) fn call(
+        &self,
+        offered: &Channel,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Response>> {
+        let Some(proof) = lock(&self.0.state).proof.clone() else {
+            return offered.owned(request);
+        };
+        let (session, offered) = (self.clone(), offered.clone());
+        Box::pin(async move {
+            proof
+                .check(&session.arrival(Arrival::default()))
+                .await
+                .map_err(|refusal| {
+                    let why = format!(
+                        "the rule of this server no longer accepts the peer {}: {}",
+                        session.peer(),
+                        refusal.message()
+                    );
+                    if matches!(
+                        refusal.code(),
+                        Code::PermissionDenied | Code::Unauthenticated
+                    ) {
+                        // The peer leaves the list, and is examined again when it reconnects.
+                        session.close("the rule of the server no longer accepts this client");
+                    }
+                    Status::quoting(refusal.code(), why, &refusal).with_not_accepted()
+                })?;
+            offered.owned(request).await
+        })
+    }
+
     pub(crate) fn number(&self) -> u64 {
         self.0.number
     }
@@ -180,12 +235,31 @@ impl Session {
         self.0.activity.as_ref()
     }
 
-    /// Returns the error of a call without a session.
-    pub(crate) fn unknown() -> Status {
-        Status::failed_precondition(
-            "the connection of this call is unknown, because neither `serve` nor `Memory` has \
-             received the call",
-        )
+    /// Returns the facts for the calls on this connection.
+    pub(crate) fn arrival(&self, of_server: Arrival) -> Arc<Arrival> {
+        Arc::new(Arrival {
+            peer: Some(self.peer().clone()),
+            session: Some(Arc::new(self.clone())),
+            ..of_server
+        })
+    }
+
+    /// Returns the session of a caller.
+    pub(crate) fn of_call(state: &CallState) -> Result<&Self> {
+        state.get().ok_or_else(|| {
+            Status::failed_precondition(if state.is_forwarded() {
+                "a call that a relay or a proxy has forwarded has no session, because many callers share that connection; send a \
+                 token in the metadata of each call instead"
+            } else {
+                "the connection of this call is unknown, because neither `serve` nor `Memory` has received the call"
+            })
+        })
+    }
+
+    /// Returns the connection on which a call has arrived, also if it is that of a proxy.
+    pub(crate) fn of_connection(state: &CallState) -> Option<&Self> {
+        let session: &dyn Any = state.arrival.as_ref()?.session.as_deref()?;
+        session.downcast_ref()
     }
 
     /// Records that the peer takes no further calls.
@@ -275,15 +349,18 @@ impl Session {
         }
         let why = match self.peer() {
             _ if self.lifecycle().is_dialling() => "it is not admitted yet; call it from a handler",
-            Peer::Key(_) => {
-                "it offers no services; it must connect with `connect(..).offer(..)`, which \
-                 builds from before commit c824683 do not have"
-            }
+            Peer::Key(_) => "it offers no services; it must connect with `connect(..).offer(..)`",
             Peer::Memory => "it offers no services; add them with `Memory::offer`",
             _ => "it uses gRPC, which has no calls to clients; it must connect over iroh",
         };
         let message = format!("the peer {} cannot be called: {why}", self.peer());
         Err(Status::failed_precondition(message).with_not_accepted())
+    }
+}
+
+impl Lifeline for Session {
+    fn check(&self) -> Result<()> {
+        self.check_alive()
     }
 }
 
@@ -314,9 +391,9 @@ impl Context {
     ///
     /// # Errors
     /// Returns `FAILED_PRECONDITION` if no transport of this crate has received the call, such as
-    /// in tonic's server.
+    /// in tonic's server, and if a [`Relay`](crate::Relay) or a proxy has forwarded it.
     pub fn session(&self) -> Result<&Session> {
-        self.extension().ok_or_else(Session::unknown)
+        Session::of_call(self.state())
     }
 
     /// Returns a channel to the services that the caller offers, like [`Session::channel`].
@@ -359,15 +436,27 @@ impl Dispatch for Reverse {
         if self.is_nested {
             request.attempt.origin = Origin::Handler;
         }
-        match self.open() {
-            Ok(channel) => channel.dispatch_boxed(request),
-            Err(status) => {
+        // A handler that calls its own client back forwards nothing, also if the method is the same.
+        if request.state.is_forwarded() && !request.state.has_arrived() {
+            request.state.rare_mut().is_forwarded = false;
+        }
+        match (self.open(), &self.session) {
+            (Ok(channel), Some(session)) if !self.is_nested => session.call(channel, request),
+            (Ok(channel), _) => channel.dispatch_boxed(request),
+            (Err(status), _) => {
                 let status = Status::failed_precondition(status.message());
                 Box::pin(ready(Err(status.with_not_accepted())))
             }
         }
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Reverse {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.open().map_or(Codec::Protobuf, |it| it.codec(service))
     }

@@ -2,7 +2,7 @@
 
 use std::{future::pending, sync::OnceLock, thread};
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 /// Runs `future` to completion on the current thread, in a new tokio runtime with tasks, timers and sockets.
 ///
@@ -54,6 +54,20 @@ pub(crate) fn shared_runtime() -> &'static Handle {
             .expect("the system has resources for a thread");
         handle
     })
+}
+
+pub(crate) fn has_shared_runtime() -> bool {
+    SHARED.get().is_some()
+}
+
+/// Returns whether the tasks of the current runtime go on while this thread blocks outside of a task.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a browser has no runtime, and one thread"
+)]
+pub(crate) fn has_worker_threads() -> bool {
+    Handle::try_current()
+        .is_ok_and(|current| current.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 fn new_runtime() -> Runtime {

@@ -18,8 +18,7 @@ pub(crate) fn generate() -> iroh::SecretKey {
 /// Returns the expected content.
 #[cfg(feature = "iroh")]
 pub(crate) fn parse(content: &[u8]) -> Result<iroh::SecretKey, &'static str> {
-    let text = String::from_utf8_lossy(content).replace('\0', "");
-    let text = text.trim_start_matches(['\u{feff}', char::REPLACEMENT_CHARACTER]);
+    let (text, ..) = encoding_rs::UTF_8.decode(content);
     let key = text.trim().to_ascii_lowercase().parse();
     key.map_err(|_| "it holds no key; allowed are 64 hexadecimal digits, such as `openssl rand -hex 32` prints")
 }

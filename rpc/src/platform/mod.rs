@@ -10,7 +10,6 @@ mod browser;
 pub(crate) mod key_file;
 #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
 mod native;
-mod padded;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 mod proxy;
 mod random;
@@ -21,6 +20,7 @@ mod random;
 )]
 pub(crate) mod simulated;
 pub mod small_file;
+mod state_file;
 mod sync;
 pub(crate) mod task;
 mod workers;
@@ -31,27 +31,27 @@ use browser as current;
 use native as current;
 
 pub use block_on::block_on;
-pub(crate) use block_on::shared_runtime;
+pub(crate) use block_on::{has_shared_runtime, has_worker_threads, shared_runtime};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use current::Signals;
 #[cfg(not(feature = "testing"))]
 pub(crate) use current::{Handle, JoinSet, spawn};
-pub(crate) use current::{Instant, Sleep, print_warning, sleep, sleep_until, timeout, timeout_at};
+pub(crate) use current::{
+    Instant, Sleep, at_exit, fail_exit, print_warning, sleep, sleep_until, timeout, timeout_at,
+};
 #[cfg(feature = "iroh")]
 pub(crate) use current::{
     LookupStream, QuicInstant, bound_sockets, is_dns_error, limit_to_one_hop, page_hidden,
     relay_client, sendable, system_roots, with_sockets, without_public_dns, without_sockets,
 };
-pub(crate) use padded::Padded;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use proxy::Proxy;
-#[cfg(any(test, feature = "testing-browser"))]
-pub(crate) use random::SplitMix64;
 pub(crate) use random::random_u64;
 #[cfg(feature = "testing-browser")]
 pub(crate) use random::seed_thread;
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{Handle, JoinSet, spawn};
+pub(crate) use state_file::StateFile;
 pub(crate) use sync::{lock, until};
 pub(crate) use workers::{
     has_workers, requeue, wake_last, wake_worker, waking_workers, yield_to_sockets,
@@ -87,6 +87,15 @@ macro_rules! select {
 #[cfg(not(feature = "testing"))]
 macro_rules! select {
     ($($branches:tt)*) => { tokio::select! { $($branches)* } };
+}
+
+/// Returns whether the current code runs on a host of a simulation.
+pub(crate) fn is_simulated() -> bool {
+    #[cfg(feature = "testing")]
+    if simulated::Process::current().is_some() {
+        return true;
+    }
+    false
 }
 
 /// Returns the time `duration` after `start`, or thirty years later if the sum is out of range.

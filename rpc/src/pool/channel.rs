@@ -4,7 +4,6 @@ use std::{
     collections::HashMap,
     fmt,
     future::ready,
-    panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, Mutex, Weak, atomic::Ordering},
     time::Duration,
 };
@@ -19,11 +18,13 @@ use super::{
     target::{HasWaiter, Target},
 };
 
+use crate::oneway::Deliveries;
+use crate::retry::send;
 use crate::{
-    call::{Codec, Deliveries, Delivery, GRACE, Method, Request, Response, Wait, send},
+    call::{Codec, GRACE, Method, Request, Response, Wait},
     connection::ChannelState,
     connection::Destination,
-    dispatch::{BoxFuture, Connect, Dispatch},
+    dispatch::{BoxFuture, Connect, Dispatch, Terminal},
     method::ServiceDescriptor,
     platform::lock,
     status::{Result, Status},
@@ -37,7 +38,7 @@ use crate::{
 /// next attempt.
 ///
 /// A peer has one connection. A peer that is a name with several addresses has one connection to each address, up to
-/// [`MAX_ADDRESSES`](super::MAX_ADDRESSES). Each call uses the less busy of two connections that are chosen at random. The name is looked
+/// 256. Each call uses the less busy of two connections that are chosen at random. The name is looked
 /// up again every 30 seconds and after a connection has ended.
 ///
 /// When streaming calls take seven eighths of the calls that the server allows on a connection, the pool opens a further one: up to 256 for an
@@ -59,7 +60,7 @@ use crate::{
 /// While more than about one call in ten to a peer fails, most failed calls are not retried. [`without_retries`](Self::without_retries)
 /// disables retries.
 ///
-/// Streams of requests are sent again from their beginning, if they fit into the buffer of [`MAX_KEPT_BYTES`](crate::call::MAX_KEPT_BYTES).
+/// Streams of requests are sent again from their beginning, if they fit into a buffer of 256 KiB.
 ///
 /// If no connection can be opened, all calls fail immediately, including idempotent ones, unless they
 /// [wait for the server](crate::CallOptions::wait_for_server).
@@ -298,6 +299,7 @@ impl<C: Connect> PooledChannel<C> {
     /// Begins to connect to all addresses, without waiting.
     pub(crate) fn dial(&self) {
         if !self.deliveries.is_closed() {
+            self.target.is_closed.store(false, Ordering::Relaxed);
             self.target.dial_missing(&self.target.entries());
         }
     }
@@ -329,19 +331,6 @@ impl<C: Connect> PooledChannel<C> {
         let attempts = Attempts::new(&self.target, &self.deliveries, self.retries, &request);
         send(attempts, &self.target.kept_bytes, request)
     }
-
-    fn carry(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
-        let this = self.clone();
-        Box::pin(Delivery::carry(request, |mut request| async move {
-            this.deliveries.admit(&request)?;
-            if this.target.is_balanced() {
-                Delivery::balance(&request);
-            }
-            // A `Retry` above never learns that a queued call was refused.
-            request.attempt.is_retried = false;
-            this.send(request).await
-        }))
-    }
 }
 
 /// Time for which the calls of `connect` wait for the restart of a server. One slow client can make
@@ -350,25 +339,29 @@ pub(crate) const RESTART_TIME: Duration = GRACE.saturating_add(Duration::from_se
 
 impl<C: Connect> Dispatch for PooledChannel<C> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        if Delivery::is_unclaimed(&request) {
-            return self.carry(request).left_future();
-        }
         if let Err(status) = self.deliveries.admit(&request) {
-            return ready(Err(status)).boxed().left_future();
+            return ready(Err(status)).left_future();
         }
         self.send(request).right_future()
     }
 
     // Builds the large future in its box, without the copy into an `Either`.
     fn dispatch_boxed(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        if request.is_oneway() || self.deliveries.is_closed() {
-            return Box::pin(self.dispatch(request));
+        if let Err(status) = self.deliveries.admit(&request) {
+            return Box::pin(ready(Err(status)));
         }
         // `Box::pin` would allocate afterwards, and then copy the whole future, most of which is not yet initialized.
         let call = Box::write(Box::new_uninit(), self.send(request));
         Box::into_pin(call)
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<C: Connect> Terminal for PooledChannel<C> {
     fn destination(&self) -> Option<Destination> {
         Some(self.target.destination.clone())
     }
@@ -386,6 +379,7 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
                 return Ok(());
             }
             self.deliveries.close().await;
+            self.target.is_closed.store(true, Ordering::SeqCst);
             let entries = self.target.all_entries();
             let closed = join_all(entries.iter().map(|entry| entry.close())).await;
             closed.into_iter().collect()
@@ -396,10 +390,6 @@ impl<C: Connect> Dispatch for PooledChannel<C> {
         self.target.codec(service)
     }
 }
-
-// The release had these auto traits. The boxed function in the target only calls the pool, whose state is behind locks.
-impl<C: Connect<Peer: RefUnwindSafe> + RefUnwindSafe> UnwindSafe for PooledChannel<C> {}
-impl<C: Connect<Peer: RefUnwindSafe> + RefUnwindSafe> RefUnwindSafe for PooledChannel<C> {}
 
 impl<C: Connect> Clone for PooledChannel<C> {
     fn clone(&self) -> Self {
@@ -435,7 +425,7 @@ mod tests {
     use super::*;
     use crate::{
         CallOptions, Code,
-        call::{Body, Recall},
+        call::{Body, RerouteSignal},
         client::Client,
         fixture::*,
     };
@@ -471,6 +461,13 @@ mod tests {
             self.server.dispatch(request).await
         }
 
+        #[inline]
+        fn terminal(&self) -> &dyn Terminal {
+            self
+        }
+    }
+
+    impl Terminal for Connection {
         fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
             self.server.codec(service)
         }
@@ -595,14 +592,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_withdrawn_call_does_not_wait_for_the_connection() {
         let (pool, _) = pool(PoolConfig::default());
-        let recall = Arc::new(Recall::default());
+        let signal = Arc::new(RerouteSignal::default());
         let mut request = Request::new(method(UNARY), Codec::Protobuf, Body::empty());
-        request.attempt.unsent = recall.calls();
+        request.attempt.reroute = signal.calls();
         let channel = pool.channel("hang");
         let (began, call) = (Instant::now(), channel.dispatch(request));
         let (answer, ()) = tokio::join!(call, async {
             sleep(SECOND).await;
-            recall.set(true);
+            signal.set(true);
         });
         let status = answer.unwrap_err();
         assert_eq!(status.code(), Code::Unavailable);

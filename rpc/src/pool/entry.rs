@@ -18,15 +18,17 @@ use tokio::{sync::Notify, task::JoinHandle};
 use super::{
     config::PoolConfig,
     hooks::{Hooks, Login},
-    outlier::{Outlier, PATIENCE},
     slot::{Next, REFUSED_WITHIN, Slot},
 };
 use crate::{
     call::GRACE,
     code::Code,
     connection::ChannelState,
-    connection::{Destination, NetworkPath},
-    dispatch::{Connect, Dispatch as _, Refused, Silent},
+    connection::{
+        self, Counts, Destination, Health, Monitored, NetworkPath, Surroundings, Tick, Timings,
+        monitor,
+    },
+    dispatch::{Channel, Connect, Dispatch as _, Refused, Silent},
     platform::after,
     platform::lock,
     platform::random_u64,
@@ -54,7 +56,9 @@ pub(super) struct Entry<C: Connect> {
 
 struct State<K> {
     slot: Slot<K>,
-    outlier: Outlier,
+    health: Health,
+    /// Time of a member's connection, until its first probe has ended. The server may not even have admitted it.
+    unchecked_since: Option<Instant>,
     /// The task that opens or watches the connection.
     task: Option<JoinHandle<()>>,
     /// Whether the connection was evicted, and no call has needed it since.
@@ -73,14 +77,21 @@ pub(super) struct Events {
     pub(super) destination: Destination,
     /// Whether the channel is a group that has a choice.
     pub(super) checks_health: AtomicBool,
-    /// Notified at intervals while the group balances calls.
-    pub(super) check_due: Notify,
+    /// Number of calls of [`used`](Self::used), and their notification.
+    uses: AtomicU64,
+    on_use: Notify,
     pub(super) hooks: OnceLock<Hooks>,
     /// Whether a connection has ended since the last call of [`take_lost`](Self::take_lost).
     lost: AtomicBool,
 }
 
 impl Events {
+    /// Lets the members of a group be probed. It is called at intervals while the group balances calls.
+    pub(super) fn used(&self) {
+        self.uses.fetch_add(1, Ordering::Relaxed);
+        self.on_use.notify_waiters();
+    }
+
     /// Returns whether a connection has ended since the previous call of this method.
     pub(super) fn take_lost(&self) -> bool {
         self.lost.load(Ordering::Relaxed) && self.lost.swap(false, Ordering::Relaxed)
@@ -118,7 +129,8 @@ impl<C: Connect> Entry<C> {
             state: Mutex::new(State {
                 slot: Slot::new(Instant::now()),
                 task: None,
-                outlier: Outlier::default(),
+                health: Health::new(Timings::GROUP, Instant::now()),
+                unchecked_since: None,
                 is_evicted: false,
                 redials: 0,
                 ended: None,
@@ -135,7 +147,7 @@ impl<C: Connect> Entry<C> {
     pub(super) fn try_acquire(self: &Arc<Self>) -> Option<Lease<C>> {
         let mut state = self.lock();
         let connection = state.slot.try_acquire()?;
-        state.outlier.begin(Instant::now);
+        state.health.ejection.begin(Instant::now);
         Some(self.lease(state.slot.attempt(), connection))
     }
 
@@ -159,21 +171,22 @@ impl<C: Connect> Entry<C> {
     pub(super) fn load(&self, now: Instant) -> Option<(bool, usize)> {
         let state = self.lock();
         let is_silent = C::is_silent(state.slot.connection()?);
-        (!is_silent).then(|| (state.outlier.is_avoided(now), state.slot.calls()))
+        let is_avoided = state.unchecked_since.is_some() || state.health.is_avoided(now);
+        (!is_silent).then(|| (is_avoided, state.slot.calls()))
     }
 
     /// Returns the time until which calls would rather wait for this address than use one that is avoided.
     pub(super) fn expected_until(&self, now: Instant) -> Option<Instant> {
         let state = self.lock();
         let since = match state.slot.connection() {
-            Some(_) => state.outlier.unchecked_since,
+            Some(_) => state.unchecked_since,
             None => state.slot.first_attempt_since(now),
         };
-        Some(since? + PATIENCE).filter(|it| *it > now)
+        Some(since? + Timings::MEMBER_TIMEOUT).filter(|it| *it > now)
     }
 
     pub(super) fn state(&self) -> ChannelState {
-        let of_connection = self.connection().map(|it| it.channel_state());
+        let of_connection = self.connection().map(|it| it.terminal().channel_state());
         let known = of_connection.filter(|state| *state != ChannelState::Unknown);
         known.unwrap_or_else(|| {
             let state = self.lock();
@@ -230,7 +243,7 @@ impl<C: Connect> Entry<C> {
             && let Ok(runtime) = Handle::try_current()
         {
             // Ends the offer, although streams keep the connection open.
-            runtime.spawn(async move { connection.close_channel().await });
+            runtime.spawn(async move { connection.terminal().close_channel().await });
         }
         self.destination.publish(None);
         task
@@ -260,7 +273,7 @@ impl<C: Connect> Entry<C> {
         // After the eviction, no further call can get this connection.
         let is_idle = self.lock().slot.calls() == 0;
         match connection {
-            Some(connection) if is_idle => connection.close_channel().await,
+            Some(connection) if is_idle => connection.terminal().close_channel().await,
             _ => Ok(()),
         }
     }
@@ -354,9 +367,10 @@ impl<C: Connect> Entry<C> {
     ) -> bool {
         let opened = result.as_ref().ok().map(|connection| {
             connection
+                .terminal()
                 .destination()
                 .inspect(|it| it.join(&self.destination));
-            Some(connection.channel_state())
+            Some(connection.terminal().channel_state())
                 .filter(ChannelState::is_connected)
                 .unwrap_or_else(|| ChannelState::Connected {
                     since: Instant::now(),
@@ -369,12 +383,12 @@ impl<C: Connect> Entry<C> {
                 .slot
                 .dialled(attempt, result, &self.config, Instant::now(), random_u64());
         if is_current {
-            state.outlier = Outlier::new(
-                self.events
-                    .checks_health
-                    .load(Ordering::Relaxed)
-                    .then(Instant::now),
-            );
+            state.health = Health::new(Timings::GROUP, Instant::now());
+            state.unchecked_since = self
+                .events
+                .checks_health
+                .load(Ordering::Relaxed)
+                .then(Instant::now);
             std::mem::swap(&mut state.login, &mut login);
         }
         // Under the lock, so that no reader sees the connection before its announcement, and then twice.
@@ -392,7 +406,11 @@ impl<C: Connect> Entry<C> {
                 format!("cannot reach {peer}: {why}")
             };
         }
-        Status::new(reason.code().of_connection(), why)
+        let code = reason.code().of_connection();
+        if (code, &*why) == (reason.code(), reason.message()) {
+            return reason.clone().with_not_accepted();
+        }
+        Status::new(code, why)
             .with_source(reason.clone())
             .with_not_accepted()
     }
@@ -497,7 +515,7 @@ async fn dial_and_watch<C: Connect>(
                     // The server has answered, so a further attempt must wait for the back-off.
                     Err(status) if C::closed(&connection).now_or_never().is_none() => {
                         // Tells the server at once that an offer has ended.
-                        spawn(async move { connection.close_channel().await });
+                        spawn(async move { connection.terminal().close_channel().await });
                         break Err(status);
                     }
                     Err(status) => Err(status),
@@ -534,7 +552,14 @@ async fn dial_and_watch<C: Connect>(
     tracing::debug!(?peer, attempt, "connected");
     let closed = C::closed(&connection);
     tokio::pin!(closed);
-    let mut health = Box::pin(check_health(&entry, &connection, &events).fuse());
+    let member = Member {
+        entry: &entry,
+        connection: &connection,
+        events: &events,
+        attempt,
+        channel: OnceLock::new(),
+    };
+    let mut health = Box::pin(monitor(member, &events.on_use).fuse());
     // `close` first waits for the one-way calls. A slow handler must not keep its server in command.
     let mut dismissed = Box::pin(events.destination.closing().then(|()| sleep(GRACE)));
     let mut next_check = after(Instant::now(), config.idle_timeout);
@@ -545,7 +570,7 @@ async fn dial_and_watch<C: Connect>(
                 entry.upgrade()?.closed(attempt, reason);
                 return Some(since.elapsed());
             }
-            _ = &mut health => {}
+            () = &mut health => {}
             () = &mut dismissed, if has_offer => {
                 entry.upgrade()?.withdraw();
                 return None;
@@ -583,39 +608,74 @@ async fn replace_if_silent<C: Connect>(
     }
 }
 
-/// Asks a member of a group for its health. A member without that service is asked only to see whether
-/// it still answers. A stream of `Watch` would hold a place in the server's limits, and delay its
-/// shutdown.
-async fn check_health<C: Connect>(
-    entry: &Weak<Entry<C>>,
-    connection: &C::Connection,
-    events: &Events,
-) -> Option<()> {
-    let (mut has_service, mut channel) = (true, None);
-    loop {
-        if events.checks_health.load(Ordering::Relaxed)
-            && (has_service || entry.upgrade()?.lock().outlier.is_in_doubt)
-        {
-            let hooks = events.hooks.get()?;
-            let is_serving = C::is_serving(
-                channel
-                    .get_or_insert_with(|| hooks.channel(connection.clone()))
-                    .clone(),
-            )
-            .await;
-            // A server that has not admitted the connection answers the check with its refusal.
-            let is_open = C::closed(connection).now_or_never().is_none();
-            let entry = entry.upgrade()?;
-            let was_unknown = entry
-                .lock()
-                .outlier
-                .reported(is_open && is_serving != Some(false));
-            if was_unknown {
-                entry.destination.publish(None);
-            }
-            has_service = is_serving.is_some();
+/// The connection to a member of a group, for its monitor.
+///
+/// A member without a health service is probed only to see whether it still answers. A stream of `Watch` would hold a place in the
+/// server's limits, and delay its shutdown.
+struct Member<'a, C: Connect> {
+    entry: &'a Weak<Entry<C>>,
+    attempt: u64,
+    connection: &'a C::Connection,
+    events: &'a Events,
+    /// The connection below the layers of its client.
+    channel: OnceLock<Channel>,
+}
+
+impl<C: Connect> Member<'_, C> {
+    /// Changes the health, and tells waiting calls when the first probe has ended.
+    fn update<T>(&self, change: impl FnOnce(&mut Health) -> T) -> Option<T> {
+        let entry = self.entry.upgrade()?;
+        let mut state = Some(entry.lock()).filter(|state| state.slot.attempt() == self.attempt)?;
+        let value = change(&mut state.health);
+        let is_first = !state.health.is_unknown() && state.unchecked_since.take().is_some();
+        drop(state);
+        if is_first {
+            entry.destination.publish(None);
         }
-        events.check_due.notified().await;
+        Some(value)
+    }
+}
+
+impl<C: Connect> Monitored for Member<'_, C> {
+    fn tick(&self) -> Option<Tick> {
+        if !self.events.checks_health.load(Ordering::Relaxed) {
+            return Some(Tick::default());
+        }
+        // Opening the connection was the first use.
+        let uses = self.events.uses.load(Ordering::Relaxed) + 1;
+        let around = Surroundings {
+            calls: Counts {
+                begun: uses,
+                answered: uses,
+                unanswered: 0,
+            },
+            ..Surroundings::default()
+        };
+        self.update(|health| health.tick(Counts::default(), around, Instant::now(), random_u64()))
+    }
+
+    async fn probe(&self, grace: Duration) -> connection::Answer {
+        let Some(hooks) = self.events.hooks.get() else {
+            return connection::Answer::Alive(Duration::ZERO);
+        };
+        let channel = self
+            .channel
+            .get_or_init(|| hooks.channel(self.connection.clone()));
+        let answer = C::probe(channel.clone(), Timings::GROUP.probe_timeout + grace).await;
+        // A server that has not admitted the connection answers the probe with its refusal.
+        C::closed(self.connection)
+            .now_or_never()
+            .map_or(answer, connection::Answer::Bad)
+    }
+
+    fn finish_probe(&self, number: u64, answer: connection::Answer) {
+        let around = Surroundings {
+            probes_regularly: matches!(answer, connection::Answer::Serving(_)),
+            ..Surroundings::default()
+        };
+        self.update(|health| {
+            health.finish_probe(number, answer, around, Instant::now(), random_u64())
+        });
     }
 }
 
@@ -724,16 +784,18 @@ impl<C: Connect> Drop for Lease<C> {
         state
             .slot
             .release(self.attempt, self.answered, Instant::now);
-        state.outlier.is_in_doubt |= self.has_failed.is_none();
+        if self.has_failed.is_none() {
+            state.health.suspect(Instant::now());
+        }
         if self.attempt != state.slot.attempt() {
             return;
         }
         match (self.has_failed, self.waits_since) {
             _ if self.deadline.is_some_and(|it| Instant::now() >= it) => {
-                state.outlier.end(true, Instant::now)
+                state.health.ejection.end(true, Instant::now)
             }
-            (Some(has_failed), _) => state.outlier.end(has_failed, Instant::now),
-            (None, Some(since)) => state.outlier.given_up(since, Instant::now()),
+            (Some(has_failed), _) => state.health.ejection.end(has_failed, Instant::now),
+            (None, Some(since)) => state.health.ejection.given_up(since, Instant::now()),
             (None, _) => {}
         }
     }

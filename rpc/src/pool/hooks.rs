@@ -2,20 +2,17 @@
 
 use std::{
     fmt, mem,
-    pin::Pin,
     sync::{Arc, Mutex, Weak},
-    task::{Context, Poll, Waker},
+    task::Waker,
     time::Duration,
 };
 
-use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    call::{Batch, Body, BodyStream, Codec, Delivery, Hook, Origin, Request, Response},
+    call::{Body, Codec, Hook, Origin, Request, Response},
     connection::{ChannelState, Destination},
-    dispatch::{BoxFuture, Channel, Dispatch, Refused},
-    metadata::Metadata,
+    dispatch::{BoxFuture, Channel, Dispatch, Refused, Terminal},
     method::ServiceDescriptor,
     platform::{lock, timeout},
     status::{Result, Status},
@@ -156,9 +153,12 @@ impl Lent {
             }
             streams.retain(|it| it.strong_count() > 0);
             streams.push(Arc::downgrade(&stream));
-            response.body = Body::stream(Responses {
-                stream,
-                _owner: self.clone(),
+            let owner = self.clone();
+            response.body = Body::from_fn(move |cx, amount| {
+                let (_owner, mut stream) = (&owner, lock(&stream));
+                let (body, reader) = stream.as_mut().ok_or_else(ended)?;
+                reader.clone_from(cx.waker());
+                body.poll_part(cx, amount)
             });
         }
         Ok(response)
@@ -167,14 +167,16 @@ impl Lent {
 
 impl Dispatch for Lent {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        let this = self.clone();
-        if Delivery::is_unclaimed(&request) {
-            Delivery::carry(request, |it| this.call(it)).await
-        } else {
-            this.call(request).await
-        }
+        self.clone().call(request).await
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Lent {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.connection()
             .map_or(Codec::Protobuf, |it| it.codec(service))
@@ -196,40 +198,6 @@ impl Dispatch for Lent {
 
     fn destination(&self) -> Option<Destination> {
         self.connection().ok()?.destination()
-    }
-}
-
-struct Responses {
-    stream: Arc<Stream>,
-    _owner: Lent,
-}
-
-impl Responses {
-    fn poll<T>(
-        &self,
-        cx: &mut Context<'_>,
-        read: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let mut stream = lock(&self.stream);
-        let (body, reader) = stream.as_mut().ok_or_else(ended)?;
-        reader.clone_from(cx.waker());
-        read(body, cx)
-    }
-}
-
-impl BodyStream for Responses {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.poll(cx, Body::poll_next)
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.poll(cx, Body::poll_batch)
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        lock(&self.stream)
-            .as_mut()
-            .map_or_else(Metadata::new, |it| it.0.take_trailers())
     }
 }
 

@@ -5,7 +5,7 @@ mod channel;
 mod config;
 mod entry;
 mod hooks;
-mod outlier;
+
 mod resend;
 mod slot;
 mod target;
@@ -14,4 +14,4 @@ pub(crate) use channel::RESTART_TIME;
 pub use channel::{Pool, PooledChannel};
 pub use config::PoolConfig;
 pub(crate) use hooks::Hooks;
-pub use target::MAX_ADDRESSES;
+pub(crate) use target::MAX_ADDRESSES;

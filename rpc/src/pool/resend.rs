@@ -1,33 +1,23 @@
 //! [`Attempts`]: makes a call on the connections of a pool, and decides when to send it again.
 
-use std::{
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 
-use super::{entry::Lease, outlier::Outlier, target::Target};
+use super::{entry::Lease, target::Target};
+use crate::oneway::{Deliveries, Delivery};
 use crate::{
     backoff::Backoff,
-    call::{Batch, Body, BodyStream, Deliveries, Delivery, Kept, Policy, Request, Response, Wait},
+    call::{Request, Response, Wait},
     code::Code,
+    connection::Ejection,
     dispatch::{Connect, Dispatch, Refused},
-    metadata::Metadata,
     platform::{Instant, lock},
     status::{Result, Status},
 };
-
-/// Maximum number of attempts of an idempotent call that a handler may have seen.
-const MAX_ATTEMPTS: u32 = 4;
-
-/// Delay before the retry of an idempotent call.
-const RETRY_AFTER: Backoff = Backoff {
-    first: Duration::from_millis(100),
-    longest: Duration::from_secs(2),
+use crate::{
+    call::Retrier,
+    retry::{Policy, Replayable, RetryRule},
 };
 
 /// Maximum number of times that a call is sent again after the server refused it on a connection that stays open, because the server had
@@ -69,7 +59,7 @@ impl<'a, C: Connect> Attempts<'a, C> {
         request: &Request,
     ) -> Self {
         // A layer above that retries the call may have a better alternative than waiting.
-        let is_outermost = !request.attempt.is_retried;
+        let is_outermost = matches!(request.attempt.retrier, Retrier::Pool);
         Self {
             target,
             channel,
@@ -85,21 +75,25 @@ impl<'a, C: Connect> Attempts<'a, C> {
 }
 
 impl<C: Connect> Policy for Attempts<'_, C> {
-    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Replayable<'_>) -> Result<Response> {
         let (target, request) = (self.target, &mut kept.request);
         if self.retries > 0 {
             request.set_previous_attempts(self.retries);
         }
-        let (method, unsent) = (&request.method, &request.attempt.unsent);
-        let tried = request.attempt.tried.as_deref();
-        let mut lease = match tried
-            .and_then(|it| target.untried(it))
-            .or_else(|| target.ready())
-        {
+        let (method, reroute) = (&request.method, &request.attempt.reroute);
+        let tried = request.attempt.retrier.tried();
+        let is_ordered = Delivery::is_ordered(request);
+        let mut lease = match tried.and_then(|tried| target.untried(tried)).or_else(|| {
+            if is_ordered {
+                target.ready_in_order()
+            } else {
+                target.ready()
+            }
+        }) {
             Some(lease) => lease,
             // Boxed to keep the future small: most calls find an open connection.
             None => {
-                Box::pin(unsent.clone().wait(target.connected(
+                Box::pin(reroute.clone().wait(target.connected(
                     method,
                     request.deadline,
                     (request.attempt.wait, self.channel),
@@ -110,12 +104,13 @@ impl<C: Connect> Policy for Attempts<'_, C> {
         if let Some(tried) = tried {
             lock(tried).push(Arc::as_ptr(lease.entry()).addr());
         }
-        if request.is_oneway() {
-            Delivery::passes(request, &lease.entry().destination);
+        Delivery::passes(request, &lease.entry().destination);
+        if is_ordered {
+            *lock(&target.ordered_member) = Arc::downgrade(lease.entry());
         }
         if !lease.claim(method.may_stream(), usize::MAX) {
             lease = Box::pin(
-                unsent.clone().wait(
+                reroute.clone().wait(
                     target
                         .overflow(lease, method, request.deadline, self.channel)
                         .map(Ok),
@@ -143,15 +138,19 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 lease.deadline = lease.deadline.filter(|_| response.body.is_stream());
                 target.throttle.succeeded();
                 if response.body.is_stream() {
-                    response.body = Body::stream(Responses {
-                        body: response.body,
-                        lease,
+                    // The connection stays in use until the stream is dropped.
+                    response.body.observe(move |part| {
+                        let lease = &mut lease;
+                        match part {
+                            Ok(_) => lease.deadline = None,
+                            Err(status) => lease.has_failed = Ejection::is_failure(status),
+                        }
                     });
                 }
                 Ok(response)
             }
             Err(status) => {
-                lease.has_failed = Outlier::is_failure(&status);
+                lease.has_failed = Ejection::is_failure(&status);
                 self.lease = Some(Box::new(lease));
                 Err(status)
             }
@@ -182,8 +181,9 @@ impl<C: Connect> Policy for Attempts<'_, C> {
                 throttle.failed();
             }
             self.retries += 1;
-            return (self.is_retried && self.retries < MAX_ATTEMPTS && throttle.allows())
-                .then(|| RETRY_AFTER.jittered(self.retries));
+            let rule = &RetryRule::DEFAULT;
+            return (self.is_retried && rule.allows(self.retries, Some(throttle)))
+                .then(|| rule.delay(self.retries));
         }
         if is_over && self.resends < MAX_RESENDS {
             self.resends += 1;
@@ -200,45 +200,9 @@ impl<C: Connect> Policy for Attempts<'_, C> {
     }
 }
 
-/// A response stream. The connection stays in use until the stream is dropped.
-struct Responses<C: Connect> {
-    body: Body,
-    lease: Lease<C>,
-}
-
-impl<C: Connect> Responses<C> {
-    fn poll<T>(
-        &mut self,
-        poll: impl FnOnce(&mut Body) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let polled = poll(&mut self.body);
-        match &polled {
-            Poll::Ready(Some(Err(status))) => self.lease.has_failed = Outlier::is_failure(status),
-            Poll::Ready(_) => self.lease.deadline = None,
-            Poll::Pending => {}
-        }
-        polled
-    }
-}
-
-impl<C: Connect> Unpin for Responses<C> {}
-
-impl<C: Connect> BodyStream for Responses<C> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll(|it| it.poll_next(cx))
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll(|it| it.poll_batch(cx))
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        self.get_mut().body.take_trailers()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use crate::call::Body;
     use std::sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering},

@@ -5,7 +5,7 @@ use std::{
     pin::pin,
     sync::{
         Arc, Mutex, Weak,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -14,9 +14,11 @@ use super::{
     config::PoolConfig,
     entry::{Answer, Entry, Events, Lease},
 };
+use crate::oneway::Deliveries;
+use crate::retry::Throttle;
 use crate::{
-    call::{Codec, Deliveries, Expiry, Method, Side, Wait},
-    call::{Throttle, Tried},
+    call::Tried,
+    call::{Codec, Expiry, Method, Side, Wait},
     code::Code,
     connection::ChannelState,
     connection::Destination,
@@ -39,7 +41,7 @@ pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum number of connected addresses of a name. Further addresses are ignored.
-pub const MAX_ADDRESSES: usize = 256;
+pub(crate) const MAX_ADDRESSES: usize = 256;
 
 /// Maximum number of connections to one address.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 256;
@@ -64,6 +66,10 @@ pub(super) struct Target<C: Connect> {
     pub(super) events: Arc<Events>,
     pub(super) destination: Destination,
     addressing: Addressing<C>,
+    /// The member that has got the last one-way call that keeps its order.
+    pub(super) ordered_member: Mutex<Weak<Entry<C>>>,
+    /// Whether a channel was closed, and no call has needed a connection since. Nothing is dialled in the background then.
+    pub(super) is_closed: AtomicBool,
     /// Limits the retries of calls to this peer.
     pub(super) throttle: Throttle,
     /// Number of request bytes that are buffered for sending calls to this peer again.
@@ -145,6 +151,8 @@ impl<C: Connect> Target<C> {
             destination: events.destination.clone(),
             events,
             addressing,
+            ordered_member: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             throttle: Throttle::new(),
             kept_bytes: Arc::default(),
         }
@@ -168,10 +176,21 @@ impl<C: Connect> Target<C> {
             // The listener is registered before the entries are checked. An event between the check and the wait is therefore not missed.
             let changed = self.destination.changed().notified();
             // `close` waits for one-way calls, and ends the wait of all others.
-            if wait != Wait::No && method.descriptor().is_none_or(|it| !it.oneway) {
-                channel.check_open()?;
-            }
+            let check_open = || match method.descriptor() {
+                Some(method) if method.oneway => Ok(()),
+                _ => channel.check_open(),
+            };
+            check_open()?;
+            self.is_closed.store(false, Ordering::SeqCst);
             let acquired = self.acquire(has_waited);
+            if let (Ok(Acquired::Connecting | Acquired::LookingUp), Err(closed)) =
+                (&acquired, check_open())
+            {
+                // `close` may have missed the attempt that this call has just begun.
+                self.is_closed.store(true, Ordering::SeqCst);
+                self.evict();
+                return Err(closed);
+            }
             let retry_at = (wait != Wait::No).then(|| self.hurry()).flatten();
             let mut expected = None;
             match acquired {
@@ -332,6 +351,8 @@ impl<C: Connect> Target<C> {
             events: Arc::clone(&self.events),
             destination: entry.destination.clone(),
             addressing: Addressing::Single(entry),
+            ordered_member: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             throttle: Throttle::new(),
             kept_bytes: Arc::clone(&self.kept_bytes),
         }
@@ -353,7 +374,7 @@ impl<C: Connect> Target<C> {
     /// support it. A call can move to an address without a connection, when it is too late to encode it again.
     pub(super) fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         // `connection` returns a clone, so that no lock is held while the connection determines its codec.
-        let codec = |entry: &Arc<Entry<C>>| Some(entry.connection()?.codec(service));
+        let codec = |entry: &Arc<Entry<C>>| Some(entry.connection()?.terminal().codec(service));
         match &self.addressing {
             Addressing::Single(entry) => codec(entry).unwrap_or(Codec::Protobuf),
             Addressing::Named(_) => {
@@ -378,6 +399,19 @@ impl<C: Connect> Target<C> {
 
     /// Returns a lease of an open connection. For a name, this is the less busy of two connections that are chosen at random.
     pub(super) fn ready(self: &Arc<Self>) -> Option<Lease<C>> {
+        self.ready_or(None)
+    }
+
+    /// Returns a lease for a one-way call that keeps its order. It follows the calls in flight, because at another member it would have
+    /// to wait for their answers.
+    pub(super) fn ready_in_order(self: &Arc<Self>) -> Option<Lease<C>> {
+        let follows = self.is_balanced() && self.destination.oneway_calls_in_flight() > 1;
+        let member = lock(&self.ordered_member).upgrade().filter(|_| follows);
+        self.ready_or(member)
+    }
+
+    #[inline]
+    fn ready_or(self: &Arc<Self>, preferred: Option<Arc<Entry<C>>>) -> Option<Lease<C>> {
         let addresses = match &self.addressing {
             Addressing::Single(entry) => return entry.try_acquire(),
             Addressing::Named(addresses) => addresses,
@@ -397,7 +431,10 @@ impl<C: Connect> Target<C> {
             spawn(async move { this.maintain() });
         }
         drop(addresses);
-        chosen?.try_acquire()
+        preferred
+            .filter(|entry| matches!(entry.load(now), Some((false, _))))
+            .or(chosen)?
+            .try_acquire()
     }
 
     /// Returns the connection to a healthy member that the earlier attempts of a call have not used.
@@ -512,7 +549,7 @@ impl<C: Connect> Target<C> {
         let Addressing::Named(addresses) = &self.addressing else {
             return;
         };
-        self.events.check_due.notify_waiters();
+        self.events.used();
         let mut known = lock(addresses);
         let is_old = known
             .last_lookup
@@ -534,6 +571,9 @@ impl<C: Connect> Target<C> {
     }
 
     pub(super) fn dial_missing(&self, entries: &[Arc<Entry<C>>]) {
+        if self.is_closed.load(Ordering::SeqCst) {
+            return;
+        }
         for entry in entries.iter().filter(|entry| !entry.is_live()) {
             if let Answer::Dial(attempt) = entry.acquire(false) {
                 // If the pool is full, the name has fewer connections. A call that finds no open connection receives the error.
@@ -632,11 +672,15 @@ impl<C: Connect> Target<C> {
     }
 
     fn connect_expired(&self, expired: &Status, refusal: Option<&Status>) -> Status {
-        let why = refusal.map_or_else(String::new, |it| format!("; {}", it.message()));
-        Status::new(
+        let (code, text) = (
             expired.code(),
-            format!("{}, to {:?}{why}", expired.message(), self.peer),
-        )
+            format!("{}, to {:?}", expired.message(), self.peer),
+        );
+        match refusal {
+            Some(why) => Status::new(code, format!("{text}; {}", why.message()))
+                .with_explained_source(why.clone()),
+            None => Status::new(code, text),
+        }
         .with_not_accepted()
     }
 }

@@ -1,104 +1,102 @@
 //! [`Budget`]: limits the depth and the memory of a message while it is decoded. Independent of the format.
 //!
-//! # Limits and their reasons
 //! The memory of a message does not follow from its length. For example, a list of structs with 41 fields, of which 3 are set, takes 15
-//! bytes per row in protobuf and a kilobyte per row in memory. In postcard, which also writes absent fields, the same list takes 45 bytes
-//! per row. A budget that is a multiple of the length would accept a value in one codec and reject the same value in the other. The memory
-//! itself is therefore limited, equally in both codecs, to [`MAX_MEMORY_BYTES`] per message. This is slightly more than [`MEMORY_FACTOR`]
-//! times the longest message. A list of flat structs that fits into a postcard message therefore also fits into memory, in both codecs.
-//!
-//! A short message may decode to much memory. The first [`MEMORY_FACTOR`] times its length and [`MEMORY_FLOOR_BYTES`] are free. Memory
-//! beyond that is taken from [`MAX_UNFOLDED_BYTES`], which all messages of the process share. A thousand calls with short messages that
-//! each unfold to hundreds of megabytes are therefore limited together. [`Unfolded`] holds the share of a message for as long as its call
-//! holds the message.
+//! bytes per row in protobuf and a kilobyte per row in memory. The memory itself is therefore limited, equally for all formats. The
+//! requests of a server are also charged to their caller, through a [`Reserve`].
 //!
 //! All memory is charged before it is allocated. The charge includes the spare capacity of a collection. For a list that grows, it also
 //! includes the old allocation, which exists until the values have moved to the new one.
 
-use std::{
-    cell::Cell,
-    sync::atomic::{AtomicUsize, Ordering},
-};
+use std::{cell::Cell, time::Duration};
 
 use super::DecodeError;
 
 /// Maximum nesting depth of messages, not counting the outermost message. The same limit as in prost.
 ///
 /// Without a limit, the sender of a recursive message could choose its depth, and each level uses stack memory.
-pub const MAX_DEPTH: u32 = 100;
+pub(crate) const MAX_DEPTH: u32 = 100;
 
-/// Memory that a message may use for each of its encoded bytes, in bytes, before it takes a share of [`MAX_UNFOLDED_BYTES`]. Applies in
-/// addition to [`MEMORY_FLOOR_BYTES`].
+/// Default limit for the memory of a decoded message in bytes: 64 MiB. A message that is longer than 4 MiB may use 16 times its length.
 ///
-/// Most messages stay below this factor. For example, an empty `String` uses 24 bytes of memory and one or two encoded bytes, and so does
-/// an empty `Option<Vec<_>>`.
-pub const MEMORY_FACTOR: usize = 32;
+/// [`SizeLimits::max_decoded_bytes`](crate::SizeLimits::max_decoded_bytes) sets another limit.
+pub(super) const MAX_MEMORY_BYTES: usize = 64 << 20;
 
-/// Memory that any message may use regardless of its length, in bytes, before it takes a share of [`MAX_UNFOLDED_BYTES`].
-pub const MEMORY_FLOOR_BYTES: usize = 1 << 20;
+/// Memory for each byte of a long message under the default limit. Any list of numbers fits, with its spare capacity.
+const LONG_MESSAGE_FACTOR: usize = 16;
 
-/// Maximum memory of a decoded message in bytes, in both codecs: 384 MiB, or nine times its length if that is more.
-///
-/// A struct whose optional parts are large and mostly absent should box them.
-pub const MAX_MEMORY_BYTES: usize = 384 << 20;
+/// Limit for the memory of a stored value, in addition to twice the allowance of a long message. It must never fall, and no setting changes
+/// it, because each member must read what any release has stored.
+const STORED_BYTES: usize = 1 << 30;
 
-/// Memory for each byte of a message that only raised limits allow. Any flat list of numbers fits.
-const LONG_MESSAGE_FACTOR: usize = MIN_VALUE_BYTES + 1;
+/// Charge for a value that needs no memory, such as `()`. In postcard, five bytes could otherwise announce four billion of them.
+const EMPTY_VALUE_BYTES: usize = 8;
 
-/// Maximum memory that all decoded messages of this process may use beyond their free amounts, in bytes: 1 GiB.
-pub const MAX_UNFOLDED_BYTES: usize = 1 << 30;
-
-/// Minimum charge for a value in a list, in bytes. Smaller values use little memory, but still take time to decode.
-pub const MIN_VALUE_BYTES: usize = 8;
-
-/// Maximum number of values that need no memory, such as `()`, in a message. The longest message has room for as many in protobuf.
-///
-/// In postcard such a value has no encoded bytes either, so that five bytes could announce four billion values.
-pub const MAX_EMPTY_VALUES: usize = 5 << 20;
+/// Time that any message may spend on attempts that serde discards.
+const SPARE_TIME: Duration = Duration::from_millis(100);
 
 /// Maximum total size of nested messages while they are decoded, in bytes, not counting the outermost message.
 ///
 /// Nested messages are on the stack during decoding. A build without optimizations keeps several copies of each; 26 copies were measured. A
-/// recursive message can therefore reach [`MAX_DEPTH`] if it is no larger than about 300 bytes. Larger messages should box their parts.
-pub const MAX_NESTED_BYTES: usize = 32 << 10;
+/// recursive message can therefore reach `MAX_DEPTH` if it is no larger than about 300 bytes. Larger messages should box their parts.
+pub(super) const MAX_NESTED_BYTES: usize = 32 << 10;
 
-/// Granularity at which a message takes its share of [`MAX_UNFOLDED_BYTES`], in bytes.
-const UNFOLDED_STEP_BYTES: usize = 1 << 20;
+/// Memory beyond its length that a message may use without being counted. A server charges more than this for each call.
+const UNCOUNTED_BYTES: usize = 1024;
+
+/// Smallest step in which a message takes further memory. Later steps are an eighth of what it has.
+const MIN_STEP_BYTES: usize = 4096;
 
 /// Remaining depth and memory of a message that is being decoded.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     depth: u32,
     nested: usize,
+    /// The part of `granted` that is not used yet.
     memory: usize,
-    empty_values: usize,
-    /// Shared memory that this message may still take, and its current share.
-    more: usize,
-    unfolded: Taken,
+    granted: usize,
+    /// The part of the used memory that needs no charge: the length of the message, and allocations that were freed again.
+    covered: usize,
+    /// Whether a value refers to the encoded message, which then stays in memory beside the values.
+    is_shared: bool,
+    len: usize,
+    is_stored: bool,
+    /// Whether the attempts that serde discards are limited.
+    is_hurried: bool,
+    /// Remaining time for attempts that serde discards.
+    spare_time: Duration,
 }
 
 impl Budget {
     /// Creates the budget of a message with this encoded length.
     #[must_use]
-    pub const fn for_message(len: usize) -> Self {
-        let memory = len
-            .saturating_mul(MEMORY_FACTOR)
-            .saturating_add(MEMORY_FLOOR_BYTES);
-        let long = len.saturating_mul(LONG_MESSAGE_FACTOR);
-        let most = if long > MAX_MEMORY_BYTES {
-            long
-        } else {
-            MAX_MEMORY_BYTES
-        };
-        let memory = if memory < most { memory } else { most };
+    #[inline]
+    pub(crate) const fn for_message(len: usize) -> Self {
+        let memory = len.saturating_add(UNCOUNTED_BYTES);
         Self {
             depth: MAX_DEPTH,
             nested: MAX_NESTED_BYTES,
             memory,
-            empty_values: MAX_EMPTY_VALUES,
-            more: MAX_MEMORY_BYTES.saturating_sub(memory),
-            unfolded: Taken(0),
+            granted: memory,
+            covered: memory,
+            is_shared: false,
+            len,
+            is_stored: false,
+            is_hurried: true,
+            spare_time: SPARE_TIME,
         }
+    }
+
+    /// Creates the budget of a value that the program has stored. The result of reading it depends on neither settings nor time.
+    ///
+    /// The attempts of serde are counted only while the value `is_new`. After it was accepted, it must be read whatever that takes.
+    pub(crate) const fn for_stored(len: usize, is_new: bool) -> Self {
+        let mut budget = Self::for_message(len);
+        (budget.is_stored, budget.is_hurried) = (true, is_new);
+        budget
+    }
+
+    pub(crate) const fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
     /// Charges `bytes` of memory.
@@ -106,7 +104,7 @@ impl Budget {
     /// # Errors
     /// Fails if the remaining memory is not sufficient.
     #[inline]
-    pub fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
         match self.memory.checked_sub(bytes) {
             Some(left) => {
                 self.memory = left;
@@ -116,43 +114,78 @@ impl Budget {
         }
     }
 
-    /// Charges memory beyond the free amount.
+    /// Charges memory beyond the granted amount.
     #[cold]
     fn unfold(&mut self, bytes: usize) -> Result<(), DecodeError> {
-        let missing = bytes - self.memory;
-        if missing > self.more {
-            return Err(too_large());
+        let most = if self.is_stored {
+            STORED_BYTES.saturating_add(self.len.saturating_mul(2 * LONG_MESSAGE_FACTOR))
+        } else {
+            memory_limit_bytes(LIMIT.get(), self.len)
+        };
+        let needed = self.granted.saturating_add(bytes - self.memory);
+        if needed > most || needed == usize::MAX {
+            return Err(too_large(most));
         }
-        let step = missing.max(UNFOLDED_STEP_BYTES).min(self.more);
-        if !self.unfolded.take(step) {
-            return Err(too_many());
+        let step = MIN_STEP_BYTES.max(self.granted / 8);
+        let granted = self.granted.saturating_add(step).clamp(needed, most);
+        if let Some(reserve) = RESERVE.get().filter(|_| !self.is_stored) {
+            reserve(granted - self.granted).map_err(DecodeError::exceeded)?;
         }
-        self.more -= step;
-        self.memory = self.memory + step - bytes;
+        (self.memory, self.granted) = (granted - needed, granted);
         Ok(())
     }
 
-    /// Charges the memory of `count` values of type `T`, with at least [`MIN_VALUE_BYTES`] per value. Values that need no memory are
-    /// counted instead.
+    /// Returns memory that was charged and is free again. It stays reserved for this message until the message is decoded.
+    #[inline]
+    pub(crate) fn release(&mut self, bytes: usize) {
+        self.memory += bytes.min(self.used());
+    }
+
+    /// Checks that `bytes` could be charged, and reserves them for this message.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), DecodeError> {
+        self.charge(bytes).map(|()| self.release(bytes))
+    }
+
+    /// Allows further time for attempts, because more input was read.
+    #[inline]
+    pub(crate) fn earn(&mut self, time: Duration) {
+        self.spare_time = self.spare_time.saturating_add(time);
+    }
+
+    /// Drops the time that earlier input has earned, so that later input cannot spend all of it at once.
+    pub(crate) fn forget_earnings(&mut self) {
+        self.spare_time = self.spare_time.min(SPARE_TIME);
+    }
+
+    /// Charges the time of an attempt that serde discards.
     ///
     /// # Errors
-    /// Fails if the remaining memory, or the remaining count, is not sufficient.
-    #[inline]
-    pub fn charge_many<T>(&mut self, count: usize) -> Result<(), DecodeError> {
-        if size_of::<T>() != 0 {
-            return self.charge(count.saturating_mul(size_of::<T>().max(MIN_VALUE_BYTES)));
+    /// Fails if the remaining time is not sufficient.
+    pub(crate) fn spend(&mut self, time: Duration) -> Result<(), DecodeError> {
+        if !self.is_hurried {
+            return Ok(());
         }
-        self.check_empty(count)?;
-        self.empty_values -= count;
+        let left = self.spare_time.checked_sub(time / limit_multiple());
+        self.spare_time = left.ok_or_else(too_slow)?;
         Ok(())
     }
 
-    /// Checks that `count` values without encoded bytes are allowed.
-    pub(crate) fn check_empty(&self, count: usize) -> Result<(), DecodeError> {
-        if count <= self.empty_values {
-            return Ok(());
-        }
-        Err(too_many_empty())
+    /// Records that a value refers to the encoded message.
+    #[inline]
+    pub(crate) const fn share(&mut self) {
+        self.is_shared = true;
+    }
+
+    /// Charges the memory of `count` values of type `T`.
+    ///
+    /// # Errors
+    /// Fails if the remaining memory is not sufficient.
+    #[inline]
+    pub(crate) fn charge_many<T>(&mut self, count: usize) -> Result<(), DecodeError> {
+        self.charge(count.saturating_mul(match size_of::<T>() {
+            0 => EMPTY_VALUE_BYTES,
+            bytes => bytes,
+        }))
     }
 
     /// Reserves room in a list for `more` values, and charges the memory for it.
@@ -173,6 +206,7 @@ impl Budget {
         let wanted = values.len().saturating_add(more);
         let capacity = wanted.max(values.capacity().saturating_mul(2));
         self.charge_many::<T>(capacity)?;
+        self.covered += values.capacity() * size_of::<T>();
         values.reserve_exact(capacity - values.len());
         Ok(())
     }
@@ -182,7 +216,7 @@ impl Budget {
     /// # Errors
     /// Fails if the message is nested too deeply.
     #[inline]
-    pub fn enter<T>(&mut self) -> Result<(), DecodeError> {
+    pub(crate) fn enter<T>(&mut self) -> Result<(), DecodeError> {
         match (
             self.depth.checked_sub(1),
             self.nested.checked_sub(size_of::<T>()),
@@ -198,21 +232,44 @@ impl Budget {
 
     /// Leaves the message that was entered with [`enter`](Self::enter).
     #[inline]
-    pub const fn leave<T>(&mut self) {
+    pub(crate) const fn leave<T>(&mut self) {
         self.depth += 1;
         self.nested += size_of::<T>();
     }
 
-    /// Returns the memory that was charged to a message of this length.
-    #[cfg(test)]
-    pub(crate) fn used(&self, len: usize) -> usize {
-        Self::for_message(len).memory + self.unfolded.0 - self.memory
+    /// Same as [`enter`](Self::enter), for a reader that counts its levels itself.
+    #[inline]
+    pub(crate) fn push<T>(&mut self) -> Result<(), DecodeError> {
+        let left = self.nested.checked_sub(size_of::<T>());
+        self.nested = left.ok_or_else(|| too_deep(MAX_DEPTH))?;
+        Ok(())
+    }
+
+    /// Leaves the value that was entered with [`push`](Self::push).
+    #[inline]
+    pub(crate) const fn pop<T>(&mut self) {
+        self.nested += size_of::<T>();
+    }
+
+    /// Returns the memory that was charged.
+    pub(crate) const fn used(&self) -> usize {
+        self.granted - self.memory
     }
 }
 
-/// Returns the memory that a `HashMap` with this number of entries of type `T` allocates, in bytes. The number of slots is a power of two,
+impl Drop for Budget {
+    #[inline]
+    fn drop(&mut self) {
+        let held = self.used() + if self.is_shared { self.len } else { 0 };
+        if held > self.covered {
+            EXCESS.set(EXCESS.get().saturating_add(held - self.covered));
+        }
+    }
+}
+
+/// Returns the memory that a `HashMap` with this number of entries allocates, in bytes. The number of slots is a power of two,
 /// of which at most 7 in 8 are used. Each slot has one additional byte.
-pub(crate) const fn table_bytes<T>(entries: usize) -> usize {
+pub(crate) const fn table_bytes(entries: usize, entry_bytes: usize) -> usize {
     let places = match entries {
         0 => return 0,
         1..4 => 4,
@@ -224,18 +281,21 @@ pub(crate) const fn table_bytes<T>(entries: usize) -> usize {
         },
     };
     places
-        .saturating_mul(size_of::<T>() + 1)
+        .saturating_mul(entry_bytes + 1)
         .saturating_add(GROUP_BYTES)
 }
 
-/// Returns the maximum memory that a `BTreeMap` with this number of entries of type `T` allocates, in bytes. Each node has room for 11
+/// Returns the maximum memory that a `BTreeMap` with this number of entries allocates, in bytes. Each node has room for 11
 /// entries, and all nodes but the root hold at least 5.
-pub(crate) const fn tree_bytes<T>(entries: usize) -> usize {
-    let node_bytes = NODE_ENTRIES * size_of::<T>() + NODE_BYTES;
+pub(crate) const fn tree_bytes(entries: usize, entry_bytes: usize) -> usize {
+    let leaf_bytes = NODE_ENTRIES * entry_bytes + NODE_BYTES;
     match entries {
         0 => 0,
-        1..=NODE_ENTRIES => node_bytes,
-        _ => (node_bytes / 5 + 1).saturating_mul(entries.saturating_add(4)),
+        1..=NODE_ENTRIES => leaf_bytes,
+        // Apart from the root, at most one node in six has children.
+        _ => ((leaf_bytes + CHILDREN_BYTES / 6) / 5 + 1)
+            .saturating_mul(entries.saturating_add(4))
+            .saturating_add(CHILDREN_BYTES),
     }
 }
 
@@ -245,124 +305,80 @@ const GROUP_BYTES: usize = 16;
 /// Number of entries for which a node of a `BTreeMap` has room.
 const NODE_ENTRIES: usize = 11;
 
-/// Additional bytes of a node: its position in the tree, and pointers to its children.
-const NODE_BYTES: usize = 16 + 12 * size_of::<usize>();
+/// Additional bytes of a node: its position in the tree, and padding.
+const NODE_BYTES: usize = 24;
 
-/// Number of bytes of [`MAX_UNFOLDED_BYTES`] that are in use.
-static UNFOLDED: AtomicUsize = AtomicUsize::new(0);
+/// Size of the pointers of a node that has children.
+const CHILDREN_BYTES: usize = (NODE_ENTRIES + 1) * size_of::<usize>();
 
 thread_local! {
-    /// Shared memory that the messages decoded by this thread within [`Unfolded::track`] have taken.
-    static KEPT: Cell<Option<usize>> = const { Cell::new(None) };
+    /// The setting of the side for which this thread decodes. Neither serde nor `Message::decode` has an argument that could carry it.
+    static LIMIT: Cell<Option<usize>> = const { Cell::new(None) };
+    static EXCESS: Cell<usize> = const { Cell::new(0) };
+    static RESERVE: Cell<Option<Reserve>> = const { Cell::new(None) };
 }
 
-/// Shared memory of a message that is being decoded. It is returned when this value is dropped, unless [`Unfolded::track`] takes it over.
-#[derive(Debug)]
-struct Taken(usize);
+/// Returns the limit for the memory of a message of this length.
+pub(crate) fn memory_limit_bytes(setting: Option<usize>, len: usize) -> usize {
+    setting.unwrap_or_else(|| MAX_MEMORY_BYTES.max(len.saturating_mul(LONG_MESSAGE_FACTOR)))
+}
 
-impl Taken {
-    fn take(&mut self, bytes: usize) -> bool {
-        let before = UNFOLDED.fetch_add(bytes, Ordering::Relaxed);
-        if before.saturating_add(bytes) > MAX_UNFOLDED_BYTES {
-            UNFOLDED.fetch_sub(bytes, Ordering::Relaxed);
-            return false;
+/// Returns the factor by which the setting exceeds the default. The limits on time grow with it, so that one setting raises all.
+pub(crate) fn limit_multiple() -> u32 {
+    let multiple = LIMIT.get().unwrap_or(0) / MAX_MEMORY_BYTES;
+    multiple.max(1).try_into().unwrap_or(u32::MAX)
+}
+
+/// Applies a limit to the messages that this thread decodes, until the value is dropped.
+pub(crate) struct MemoryLimit {
+    outer: Option<usize>,
+}
+
+impl MemoryLimit {
+    #[inline]
+    pub(crate) fn set(bytes: usize) -> Self {
+        Self {
+            outer: LIMIT.replace(Some(bytes)),
         }
-        self.0 += bytes;
-        true
     }
 }
 
-impl Drop for Taken {
+impl Drop for MemoryLimit {
     #[inline]
     fn drop(&mut self) {
-        if self.0 == 0 {
-            return;
-        }
-        match KEPT.get() {
-            Some(kept) => KEPT.set(Some(kept + self.0)),
-            None => drop(Unfolded(self.0)),
-        }
+        LIMIT.set(self.outer);
     }
 }
 
-/// Messages up to this length do not hold their share of [`MAX_UNFOLDED_BYTES`], because they have room for only a few hundred values.
-const SHORT_BYTES: usize = 256;
+/// Charges further bytes to the sender of a message before they are allocated, or returns the reason why there is no room.
+pub(crate) type Reserve = fn(usize) -> Result<(), String>;
 
-/// Share of [`MAX_UNFOLDED_BYTES`] that decoded messages hold. Returned when this value is dropped.
-///
-/// Code that holds a message from a peer must hold this value with it. For example, a server holds both while the handler runs.
-#[doc(hidden)]
-#[derive(Debug, Default)]
-pub struct Unfolded(usize);
-
-impl Unfolded {
-    /// Runs `decode` for a message of `len_bytes`, and stores the share of the decoded message in `self`, which must be empty. The share
-    /// of a short message is too small to be tracked.
-    #[inline]
-    pub(crate) fn track<R>(&mut self, len_bytes: usize, decode: impl FnOnce() -> R) -> R {
-        if len_bytes <= SHORT_BYTES {
-            return decode();
-        }
-        let decoded;
-        (decoded, *self) = Self::kept(decode);
-        decoded
-    }
-
-    fn kept<R>(decode: impl FnOnce() -> R) -> (R, Self) {
-        /// Resets the thread-local counter, even if `decode` panics.
-        struct Keeping;
-
-        impl Keeping {
-            fn end() -> Unfolded {
-                Unfolded(KEPT.take().unwrap_or(0))
-            }
-        }
-
-        impl Drop for Keeping {
-            fn drop(&mut self) {
-                drop(Self::end());
-            }
-        }
-
-        KEPT.set(Some(0));
-        let keeping = Keeping;
-        let decoded = decode();
-        let unfolded = Keeping::end();
-        drop(keeping);
-        (decoded, unfolded)
-    }
+/// Sets the function through which the budgets of this thread charge a sender.
+#[inline]
+pub(crate) fn set_reserve(reserve: Option<Reserve>) {
+    RESERVE.set(reserve);
 }
 
-impl Drop for Unfolded {
-    #[inline]
-    fn drop(&mut self) {
-        if self.0 != 0 {
-            UNFOLDED.fetch_sub(self.0, Ordering::Relaxed);
-        }
-    }
+/// Returns the memory beyond their lengths of the messages that this thread has decoded since the last call.
+#[inline]
+pub(crate) fn take_excess() -> usize {
+    EXCESS.take()
 }
 
 #[cold]
-fn too_large() -> DecodeError {
+fn too_large(limit_bytes: usize) -> DecodeError {
     DecodeError::exceeded(format!(
-        "the message needs more than {MAX_MEMORY_BYTES} bytes of memory, the limit for one message: send it in parts, as a stream, or \
-         box those parts of its structs that are large and mostly absent"
+        "the message needs more than {limit_bytes} bytes of memory: send it in parts, as a stream, or raise `max_decoded_bytes` of \
+         the receiver (`SizeLimits`)"
     ))
 }
 
 #[cold]
-fn too_many() -> DecodeError {
-    DecodeError::exceeded(format!(
-        "the message needs much more memory than its length, and the {MAX_UNFOLDED_BYTES} bytes that all such messages of a process \
-         share are in use: send it again later, or in parts, as a stream"
-    ))
-}
-
-#[cold]
-fn too_many_empty() -> DecodeError {
-    DecodeError::exceeded(format!(
-        "the message has more than {MAX_EMPTY_VALUES} values without content, the limit for one message: send their number instead"
-    ))
+fn too_slow() -> DecodeError {
+    DecodeError::exceeded(
+        "the message takes far more time than its length explains, because serde tries each variant of an untagged enum on each level: \
+         nest the value less deeply, give the enum a tag, or for a call, raise `max_decoded_bytes` of the receiver (`SizeLimits`)",
+    )
 }
 
 #[cold]
@@ -385,20 +401,25 @@ mod tests {
 
     use super::*;
 
-    /// Serializes the tests that take much of the shared memory.
-    static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
-
     #[test]
     fn the_memory_of_a_message_is_limited() {
-        let _alone = ALONE.lock();
-        for len in [0, 10, 1 << 20, 10 << 20] {
+        for (setting, len, limit) in [
+            (None, 0, 64 << 20),
+            (None, 4 << 20, 64 << 20),
+            (None, 10 << 20, 160 << 20),
+            (Some(1 << 20), 10, 1 << 20),
+            (Some(20 << 20), 10 << 20, 20 << 20),
+            (Some(1 << 30), 10, 1 << 30),
+        ] {
+            let _limit = setting.map(MemoryLimit::set);
             let mut budget = Budget::for_message(len);
-            budget.charge(MAX_MEMORY_BYTES - 1).unwrap();
+            budget.charge(limit - 1).unwrap();
             budget.charge(1).unwrap();
             let error = budget.charge(1).unwrap_err();
             assert!(error.is_exceeded());
-            assert!(error.to_string().contains("402653184 bytes"), "{error}");
-            assert_eq!(budget.used(len), MAX_MEMORY_BYTES);
+            assert!(error.to_string().contains(&format!("{limit} bytes")));
+            assert!(error.to_string().contains("max_decoded_bytes"), "{error}");
+            assert_eq!(budget.used(), limit);
         }
         assert!(Budget::for_message(5).charge(usize::MAX).is_err());
         assert!(
@@ -409,38 +430,12 @@ mod tests {
     }
 
     #[test]
-    fn the_shared_memory_of_all_messages_is_limited() {
-        let _alone = ALONE.lock();
-        let unfold = || Budget::for_message(0).charge(MAX_MEMORY_BYTES);
-        // Memory that is not kept is available again.
-        for _ in 0..10 {
-            unfold().unwrap();
-        }
-        let mut kept = Vec::new();
-        let refused = loop {
-            match Unfolded::kept(unfold) {
-                (Ok(()), unfolded) => kept.push(unfolded),
-                (Err(error), _) => break error,
-            }
-        };
-        assert_eq!(kept.len(), MAX_UNFOLDED_BYTES / MAX_MEMORY_BYTES);
-        assert!(refused.is_exceeded());
-        assert!(refused.to_string().contains("1073741824"), "{refused}");
-        // Messages that stay within their free amount need no shared memory.
-        Budget::for_message(10 << 20)
-            .charge(MEMORY_FACTOR * (10 << 20))
+    fn no_setting_lowers_the_limit_of_stored_values() {
+        let _limit = MemoryLimit::set(1 << 20);
+        Budget::for_stored(10, true).charge(384 << 20).unwrap();
+        Budget::for_stored(100 << 20, false)
+            .charge(900 << 20)
             .unwrap();
-        kept.pop();
-        unfold().unwrap();
-        // A panic returns the shared memory, too.
-        let panicked = std::panic::catch_unwind(|| {
-            Unfolded::kept(|| {
-                unfold().unwrap();
-                std::panic::panic_any("the decoder panicked");
-            })
-        });
-        assert!(panicked.is_err());
-        unfold().unwrap();
     }
 
     /// Checks that the charge covers the allocation, with little excess.
@@ -452,7 +447,7 @@ mod tests {
                 let mut map = HashMap::with_capacity(count);
                 map.extend((0..count as u64).map(|at| (at, [0_u8; 100])));
             });
-            let charged = table_bytes::<Entry>(count) as u64;
+            let charged = table_bytes(count, size_of::<Entry>()) as u64;
             assert!(table.bytes_max <= charged, "{count}: {table:?}, {charged}");
             assert!(table.bytes_max + 100 >= charged, "{count}: {table:?}");
             for step in [1, 7919] {
@@ -462,7 +457,7 @@ mod tests {
                         map.insert(at * step % 100_003, [0_u8; 100]);
                     }
                 });
-                let charged = tree_bytes::<Entry>(count) as u64;
+                let charged = tree_bytes(count, size_of::<Entry>()) as u64;
                 assert!(tree.bytes_max <= charged, "{count}: {tree:?}, {charged}");
             }
         }
@@ -480,7 +475,7 @@ mod tests {
                     list.extend(std::iter::repeat_n([0_u64; 4], step));
                 }
             });
-            let used = budget.used(0) as u64;
+            let used = budget.used() as u64;
             assert!(allocated.bytes_max <= used, "{step}: {allocated:?}, {used}");
             assert!(step < 100_000 || allocated.bytes_max == used);
         }

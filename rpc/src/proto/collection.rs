@@ -1,4 +1,4 @@
-//! Decodes lists and maps. The [`Budget`](super::Budget) is charged before memory is allocated.
+//! Decodes lists and maps. The `Budget` is charged before memory is allocated.
 
 use std::{
     any::type_name,
@@ -62,7 +62,9 @@ impl<K: Eq + Hash, V, H: BuildHasher + Default> Map<K, V> for HashMap<K, V, H> {
         // The old table exists until its entries have moved to the new one.
         let more = input.run();
         let entries = (self.len() + more).max(self.capacity() + 1);
-        input.budget().charge(table_bytes::<(K, V)>(entries))?;
+        input
+            .budget()
+            .charge(table_bytes(entries, size_of::<(K, V)>()))?;
         self.reserve(more);
         Ok(())
     }
@@ -80,8 +82,8 @@ impl<K: Ord, V> Map<K, V> for BTreeMap<K, V> {
     const IS_SORTED: bool = true;
 
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
-        let taken = tree_bytes::<(K, V)>(self.len());
-        let wanted = tree_bytes::<(K, V)>(self.len() + 1);
+        let taken = tree_bytes(self.len(), size_of::<(K, V)>());
+        let wanted = tree_bytes(self.len() + 1, size_of::<(K, V)>());
         input.budget().charge(wanted - taken)
     }
 
@@ -97,7 +99,9 @@ impl<K: Eq + Hash, H: BuildHasher + Default> Map<K, ()> for HashSet<K, H> {
 
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
         if self.len() == self.capacity() {
-            input.budget().charge(table_bytes::<K>(self.len() + 1))?;
+            input
+                .budget()
+                .charge(table_bytes(self.len() + 1, size_of::<K>()))?;
             self.reserve(1);
         }
         Ok(())
@@ -116,7 +120,8 @@ impl<K: Ord> Map<K, ()> for BTreeSet<K> {
     const IS_SORTED: bool = true;
 
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
-        let more = tree_bytes::<K>(self.len() + 1) - tree_bytes::<K>(self.len());
+        let more =
+            tree_bytes(self.len() + 1, size_of::<K>()) - tree_bytes(self.len(), size_of::<K>());
         input.budget().charge(more)
     }
 

@@ -8,15 +8,14 @@ use std::{
     str::FromStr,
 };
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserializer, Serializer, de};
 
 use super::{
-    DecodeError, FieldType, Input, Optional, Schema, Value,
+    DecodeError, FieldType, Input, Optional, Output, Schema, Value,
     collection::deserialize_list,
     field::Present,
-    record::field_functions,
+    sendable::Sendable,
     via::{Put, Sent, Via},
 };
 
@@ -24,7 +23,8 @@ use super::{
 #[diagnostic::on_unimplemented(
     message = "`{T}` cannot be converted in this way",
     label = "a conversion is missing",
-    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` is a type that a message can contain"
+    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` is a type that a message can contain",
+    note = "the field can also be an `Option` or a `Vec` of such a type"
 )]
 pub trait Convert<T> {
     /// Value that is sent.
@@ -81,29 +81,21 @@ where
     }
 }
 
-/// A type that a field with `#[convert]` can have. The compiler infers `Shape`, which prevents the implementations from overlapping.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be converted in this way",
-    label = "a conversion is missing",
-    note = "`#[convert(text)]` needs `Display` and `FromStr`; `#[convert(Sent)]` needs `Clone`, `Into<Sent>` and `TryFrom<Sent>`, where `Sent` is a type that a message can contain",
-    note = "the field can also be an `Option` or a `Vec` of such a type"
-)]
-pub trait ConvertedField<C, Shape>: Sized {
-    field_functions!();
-}
+/// The marker of a field with the conversion `C`. The compiler infers `Shape`, which prevents the implementations from overlapping.
+#[derive(Debug)]
+pub struct Converted<C, Shape>(PhantomData<(C, Shape)>);
 
-#[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, ()> for T {
+impl<T, C: Convert<T>> Sendable<Converted<C, ()>> for T {
     type Via = One<C, true>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, Option<()>> for Option<T> {
+impl<T, C: Convert<T>> Sendable<Converted<C, Option<()>>> for Option<T> {
     type Via = Optional<One<C>>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<T, C: Convert<T>> ConvertedField<C, Vec<()>> for Vec<T> {
+impl<T, C: Convert<T>> Sendable<Converted<C, Vec<()>>> for Vec<T> {
     type Via = Many<C>;
 }
 
@@ -112,7 +104,7 @@ impl<T, C: Convert<T>> ConvertedField<C, Vec<()>> for Vec<T> {
 pub struct One<C, const OMITS_DEFAULT: bool = false>(PhantomData<C>);
 
 impl<T, C: Convert<T>, const OMITS_DEFAULT: bool> Put<T> for One<C, OMITS_DEFAULT> {
-    fn put(value: &T, tag: u32, out: &mut BytesMut) {
+    fn put(value: &T, tag: u32, out: &mut Output<'_>) {
         let sent = C::to(value);
         if !(OMITS_DEFAULT && sent.is_default()) {
             sent.put_always(tag, out);
@@ -147,7 +139,7 @@ impl<T, C: Convert<T>, const OMITS_DEFAULT: bool> Via<T> for One<C, OMITS_DEFAUL
 pub struct Many<C>(PhantomData<C>);
 
 impl<T, C: Convert<T>, L: Index<RangeFull, Output = [T]> + ?Sized> Put<L> for Many<C> {
-    fn put(values: &L, tag: u32, out: &mut BytesMut) {
+    fn put(values: &L, tag: u32, out: &mut Output<'_>) {
         VecDeque::put_as_field(&values[..].iter().map(C::to).collect(), tag, out);
     }
 

@@ -1,4 +1,4 @@
-//! [`Input`]: decodes protobuf within a [`Budget`].
+//! [`Input`]: decodes protobuf within a `Budget`.
 
 use std::mem;
 
@@ -130,6 +130,7 @@ impl<'a> Input<'a> {
     #[inline]
     pub(super) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let slice = self.slice()?;
+        self.budget.share();
         Ok(self.source.slice_ref(slice))
     }
 

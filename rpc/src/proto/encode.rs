@@ -5,9 +5,10 @@ use std::cell::Cell;
 use bytes::BytesMut;
 use prost::encoding::WireType;
 
-use super::length::{OpenLength, announce};
+use super::Output;
 
 thread_local! {
+    /// Not a part of the [`Output`], because values are also refused within serde, which has no argument for it.
     static REFUSED: Cell<Option<&'static str>> = const { Cell::new(None) };
     /// Error of the `Serialize` that failed last. Each message reads `REFUSED`, which a destructor would slow down.
     static FAILURE: Cell<String> = const { Cell::new(String::new()) };
@@ -71,23 +72,11 @@ fn long_varint(mut value: u64, out: &mut BytesMut) {
     out.extend_from_slice(&[value as u8]);
 }
 
-/// Writes the output of `body`, preceded by its length.
-///
-/// The length is not known in advance. One byte is reserved for it, and the output is moved if the length needs more. This is cheaper than
-/// computing the length first, in particular for nested messages. Large strings and bytes are not moved: the room for all lengths around
-/// them grows before they are written. Positions in `out` therefore do not stay valid while `body` encodes a message.
-#[inline]
-pub(super) fn nested(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
-    let length = OpenLength::new(out);
-    body(out);
-    length.close(out);
-}
-
 /// Writes bytes, preceded by their length.
 #[inline]
-pub(super) fn slice(bytes: &[u8], out: &mut BytesMut) {
+pub(super) fn slice(bytes: &[u8], out: &mut Output<'_>) {
     varint(bytes.len() as u64, out);
-    announce(bytes.len(), out);
+    out.announce(bytes.len());
     out.extend_from_slice(bytes);
 }
 
@@ -96,39 +85,20 @@ mod tests {
     use super::*;
 
     /// Writes `depth` levels, each with bytes before and after the next level.
-    fn nest(depth: usize, sizes: [usize; 3], is_one_pass: bool, out: &mut BytesMut) {
+    fn nest(depth: usize, sizes: [usize; 3], is_one_pass: bool, out: &mut Output<'_>) {
         let bytes = |len| (0..len).map(|it| (it + depth) as u8).collect::<Vec<_>>();
         if depth == 0 {
             return slice(&bytes(sizes[1]), out);
         }
         slice(&bytes(sizes[0]), out);
         if is_one_pass {
-            nested(out, |out| nest(depth - 1, sizes, true, out));
+            out.nested(|out| nest(depth - 1, sizes, true, out));
         } else {
             let mut inner = BytesMut::new();
-            nest(depth - 1, sizes, false, &mut inner);
+            nest(depth - 1, sizes, false, &mut Output::new(&mut inner));
             slice(&inner, out);
         }
         slice(&bytes(sizes[2]), out);
-    }
-
-    #[test]
-    fn programs_write_lengths_within_a_message() {
-        for size in [0, 126, 127, 40_000] {
-            let [mut ours, mut theirs] = [BytesMut::new(), BytesMut::new()];
-            nested(&mut ours, |out| {
-                crate::proto::delimited(out, |out| {
-                    let at = out.len();
-                    out.extend_from_slice(&[0]);
-                    nest(1, [0, size, 0], true, out);
-                    out[at] = 7;
-                });
-            });
-            let mut inner = BytesMut::from(&[7][..]);
-            nest(1, [0, size, 0], false, &mut inner);
-            nested(&mut theirs, |out| slice(&inner, out));
-            assert!(ours == theirs, "{size}");
-        }
     }
 
     #[test]
@@ -143,7 +113,7 @@ mod tests {
                 ] {
                     let [ours, theirs] = [true, false].map(|is_one_pass| {
                         let mut out = BytesMut::new();
-                        nest(depth, sizes, is_one_pass, &mut out);
+                        nest(depth, sizes, is_one_pass, &mut Output::new(&mut out));
                         out
                     });
                     assert!(ours == theirs, "{depth} levels of {sizes:?}");
@@ -155,9 +125,9 @@ mod tests {
     #[test]
     fn other_buffers_and_panics_leave_open_lengths_alone() {
         let mut out = BytesMut::new();
-        nested(&mut out, |out| {
-            nest(2, [5000; 3], true, &mut BytesMut::new());
-            let panics = || nested(&mut BytesMut::new(), |_| panic!("in a conversion"));
+        Output::new(&mut out).nested(|out| {
+            nest(2, [5000; 3], true, &mut Output::new(&mut BytesMut::new()));
+            let panics = || Output::new(&mut BytesMut::new()).nested(|_| panic!("in a conversion"));
             assert!(std::panic::catch_unwind(panics).is_err());
             slice(&[7; 2000], out);
         });
@@ -169,9 +139,9 @@ mod tests {
         for len in [0, 1, 127, 128, 129, 16383, 16384, 2_097_151, 2_097_152] {
             let body: Vec<u8> = (0..len).map(|byte| byte as u8).collect();
             let mut ours = BytesMut::from(&b"before"[..]);
-            nested(&mut ours, |out| out.extend_from_slice(&body));
+            Output::new(&mut ours).nested(|out| out.extend_from_slice(&body));
             let mut theirs = BytesMut::from(&b"before"[..]);
-            slice(&body, &mut theirs);
+            slice(&body, &mut Output::new(&mut theirs));
             assert!(ours == theirs, "{len}");
         }
     }

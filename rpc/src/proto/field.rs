@@ -1,13 +1,11 @@
 //! [`Value`]: the representation of a Rust type in protobuf, in serde and in schemas.
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserializer, Serializer};
 
 use super::{
-    DecodeError, FieldType, Input, Schema, ValueType,
-    encode::{key, nested},
-    record::field_functions,
+    DecodeError, FieldType, Input, Output, Schema, ValueType,
+    encode::key,
     via::{Put, Via},
 };
 
@@ -58,7 +56,7 @@ pub trait Value: Sized + Send + 'static {
 
     /// Writes the value without a key.
     #[doc(hidden)]
-    fn put(&self, out: &mut BytesMut);
+    fn put(&self, out: &mut Output<'_>);
 
     /// Reads a value with the wire type [`WIRE`](Self::WIRE).
     #[doc(hidden)]
@@ -76,7 +74,7 @@ pub trait Value: Sized + Send + 'static {
     /// Writes the value with its key, even if it is the default.
     #[doc(hidden)]
     #[inline]
-    fn put_always(&self, tag: u32, out: &mut BytesMut) {
+    fn put_always(&self, tag: u32, out: &mut Output<'_>) {
         key(tag, Self::WIRE, out);
         self.put(out);
     }
@@ -84,7 +82,7 @@ pub trait Value: Sized + Send + 'static {
     /// Writes the value as a whole field. Lists, maps and `Option` override this function and the next three.
     #[doc(hidden)]
     #[inline]
-    fn put_as_field(value: &Self, tag: u32, out: &mut BytesMut) {
+    fn put_as_field(value: &Self, tag: u32, out: &mut Output<'_>) {
         if !value.is_default() {
             value.put_always(tag, out);
         }
@@ -128,35 +126,13 @@ pub trait Value: Sized + Send + 'static {
     fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
 }
 
-/// A type that a field of a `#[message]` can have, which is any [`Value`].
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be sent in a message",
-    label = "not a type that a message can contain",
-    note = "a struct or enum of your own needs `#[message]`; a generic message with another one in it may need `#[message(bounds_from_fields)]`",
-    note = "any type of serde is sent with `#[convert(serde)]` before the field or argument, and a type that prost 0.14 generated with `#[prost]`",
-    note = "instead of `dyn Trait`, send an enum; a stream is written as `Streaming<T>` in the signature, and not hidden in an alias"
-)]
-pub trait Field: Sized {
-    field_functions!();
-}
-
-#[diagnostic::do_not_recommend]
-impl<T: Value> Field for T {
-    type Via = Plain;
-}
-
-/// A type that can be the key of a map, which is any [`Value`].
-pub trait Key: Value {}
-
-impl<T: Value> Key for T {}
-
 /// Sends a value as a whole field, which omits the default.
 #[derive(Debug)]
 pub struct Plain;
 
 impl<T: Value> Put<T> for Plain {
     #[inline]
-    fn put(value: &T, tag: u32, out: &mut BytesMut) {
+    fn put(value: &T, tag: u32, out: &mut Output<'_>) {
         T::put_as_field(value, tag, out);
     }
 
@@ -198,7 +174,7 @@ pub struct Present;
 
 impl<T: Value> Put<T> for Present {
     #[inline]
-    fn put(value: &T, tag: u32, out: &mut BytesMut) {
+    fn put(value: &T, tag: u32, out: &mut Output<'_>) {
         T::put_always(value, tag, out);
     }
 
@@ -243,9 +219,9 @@ impl<T: Value> Via<T> for Present {
 
 /// Writes the output of `body` as a nested message.
 #[inline]
-pub fn put_nested(tag: u32, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+pub fn put_nested(tag: u32, out: &mut Output<'_>, body: impl FnOnce(&mut Output<'_>)) {
     key(tag, WireType::LengthDelimited, out);
-    nested(out, body);
+    out.nested(body);
 }
 
 /// Declares a value in a schema, and returns its full name.

@@ -2,7 +2,6 @@
 
 use std::mem::discriminant;
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{
     Deserializer, Serializer,
@@ -10,8 +9,8 @@ use serde::{
 };
 
 use super::{
-    DecodeError, Input, Note, TypeInfo,
-    encode::{nested, refuse},
+    DecodeError, Input, Note, Output, TypeInfo,
+    encode::refuse,
     record::{self, Record},
     serial::{Serial, Written},
 };
@@ -26,7 +25,7 @@ pub trait Fields: Sized + Send + 'static {
     const NOTES: &'static [Note] = &[];
 
     /// Writes all fields.
-    fn put_fields(&self, out: &mut BytesMut);
+    fn put_fields(&self, out: &mut Output<'_>);
 
     /// Reads all fields until the input is empty.
     fn take_fields(input: &mut Input<'_>) -> Result<Self, DecodeError>;
@@ -80,7 +79,7 @@ impl<M: Struct> Fields for M {
     const INFO: &'static TypeInfo = <M as Struct>::INFO;
     const NOTES: &'static [Note] = <M as Struct>::NOTES;
 
-    fn put_fields(&self, out: &mut BytesMut) {
+    fn put_fields(&self, out: &mut Output<'_>) {
         self.emit(out);
     }
 
@@ -124,8 +123,8 @@ pub fn check_number<E: Numbered>(value: &E) {
 /// Writes a nested message.
 #[doc(hidden)]
 #[inline]
-pub fn put_message<M: Fields>(message: &M, out: &mut BytesMut) {
-    nested(out, |out| message.put_fields(out));
+pub fn put_message<M: Fields>(message: &M, out: &mut Output<'_>) {
+    out.nested(|out| message.put_fields(out));
 }
 
 /// Reads a nested message.

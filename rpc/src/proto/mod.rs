@@ -11,65 +11,59 @@
 
 mod budget;
 mod collection;
-#[doc(hidden)]
 pub mod convert;
 mod decode;
 mod embedded;
 mod encode;
 mod error;
-#[doc(hidden)]
-pub mod field;
+pub(crate) mod field;
 mod fields;
-mod length;
-#[doc(hidden)]
 pub mod outline;
+mod output;
 mod overhead;
-#[doc(hidden)]
-pub mod picked;
-#[doc(hidden)]
 pub mod prost_field;
-#[doc(hidden)]
+mod prost_memory;
 pub mod record;
 mod schema;
-#[doc(hidden)]
+pub(crate) mod sendable;
 pub mod serial;
 mod types;
-#[doc(hidden)]
-pub mod via;
+pub(crate) mod via;
 
-#[doc(hidden)]
-pub use budget::Unfolded;
-pub use budget::{
-    Budget, MAX_DEPTH, MAX_EMPTY_VALUES, MAX_MEMORY_BYTES, MAX_NESTED_BYTES, MAX_UNFOLDED_BYTES,
-    MEMORY_FACTOR, MEMORY_FLOOR_BYTES, MIN_VALUE_BYTES,
-};
-pub(crate) use budget::{table_bytes, tree_bytes};
+#[cfg(feature = "transcode")]
+pub(crate) use budget::memory_limit_bytes;
+pub(crate) use budget::{Budget, MAX_DEPTH};
+pub(crate) use budget::{MemoryLimit, set_reserve, table_bytes, take_excess, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
+pub(crate) use embedded::Cbor;
 #[cfg(feature = "json")]
 pub use embedded::Json;
 pub use embedded::Postcard;
 #[cfg(feature = "transcode")]
 pub(crate) use embedded::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
-#[doc(hidden)]
-pub use embedded::{Cbor, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use embedded::{EMBEDDED, lend};
+pub use embedded::{Recipient, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;
-pub use field::{Field, Key, Value};
+pub use field::Value;
 pub use fields::{
     Choice, Fields, Numbered, Struct, absent_message, check_number, merge_choice, merge_message,
     numbered, put_message, take_choice, take_message, unchanged,
 };
-pub use length::delimited;
+pub use output::Output;
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
+pub(crate) use prost_field::PROST_FIELD;
+pub(crate) use prost_memory::prost_bytes;
+pub(crate) use schema::Describe;
 pub use schema::{
-    Describe, EncodedFiles, FieldInfo, FieldType, MethodInfo, Note, NumberInfo, Reserved, Schema,
-    SchemaError, ServiceInfo, TypeBody, TypeInfo, ValueType, VariantInfo, VariantPayload, file,
-    file_set, print, text, texts,
+    EncodedFiles, FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, SchemaError, TypeBody,
+    TypeInfo, ValueType, VariantInfo, VariantPayload, print,
 };
+#[cfg(feature = "transcode")]
+pub(crate) use schema::{Imported, outline_of_messages};
+pub(crate) use schema::{MethodInfo, ServiceInfo, file, file_set, text, texts};
 pub(crate) use schema::{Originals, outline_of_error, outlines, partition};
-#[doc(hidden)]
-pub use types::{Entries, Optional};
+pub(crate) use types::{Entries, Optional};
 pub(crate) use types::{SLICE, SLICED, cast};

@@ -2,48 +2,47 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
+    fmt::{self, Debug},
     hash::Hash,
     marker::PhantomData,
+    mem::needs_drop,
     ops::{Index, RangeFull},
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::{Message, encoding::WireType};
 use serde::{Deserializer, Serializer, de};
 
 use super::{
-    DecodeError, Entries, FieldType, Input, Optional, Schema, Value,
-    collection::deserialize_list,
+    DecodeError, Entries, FieldType, Input, Optional, Output, SLICE, Schema, Value,
+    collection::{deserialize_list, is_own},
+    embedded::charge_lent,
     encode::{key, varint},
-    length::announce,
     outline::Nature,
-    record::field_functions,
+    prost_bytes,
+    sendable::{PROST, Sendable, Way},
     via::{Put, Sent, Via},
 };
 
-/// A type that a field with `#[prost]` can have. The compiler infers `Shape`, which prevents the implementations from overlapping.
+/// The marker of a field with `#[prost]`. The compiler infers `Shape`, which prevents the implementations from overlapping.
+#[derive(Debug)]
+pub struct Prost<Shape>(PhantomData<Shape>);
+
+/// Holds if prost has generated `M`. The compiler explains a bound in its own words only if the bound is on another type than the field's.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a message that prost 0.14 generated",
+    message = "`{M}` is not a message that prost 0.14 generated",
     label = "`#[prost]` is for types that prost generated",
     note = "other versions of prost are not supported: write `prost = \"0.14\"` in Cargo.toml",
-    note = "a field with `#[prost]` is such a type, or an Option, Box, Vec, HashMap or BTreeMap of it; other fields do not need the attribute"
+    note = "a field with `#[prost]` is such a type, or an Option, Box, Vec, HashMap or BTreeMap of it, and the value of a variant is such a type or a Box of it; other fields do not need the attribute"
 )]
-pub trait ProstField<Shape>: Sized {
-    field_functions!();
-}
-
-/// A type that a variant with `#[prost]` can hold: a message, or a boxed message.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be the value of a variant with `#[prost]`",
-    label = "neither a message that prost 0.14 generated nor a Box of one"
-)]
-pub trait ProstValue: Sized {
-    field_functions!();
+pub trait Generated<M> {
+    /// The encoding of the field.
+    type Via: Via<M>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<M: Message + Default + 'static> ProstValue for M {
-    type Via = One;
+impl<M: Message + Default + Debug + 'static> Generated<M> for One {
+    type Via = Self;
 }
 
 /// Types that can be in a `Box` and are not messages. Prost implements `Message` for boxed messages, so that a second implementation for
@@ -57,34 +56,43 @@ impl<K, V> NoMessage for HashMap<K, V> {}
 impl<K, V> NoMessage for BTreeMap<K, V> {}
 
 #[diagnostic::do_not_recommend]
-impl<M: Message + Default + 'static> ProstField<One> for M {
+impl<M: Message + Default + Debug + 'static> Sendable<Way<PROST>> for M {
     type Via = One;
 }
 
+impl<M> Sendable<Prost<One>> for M
+where
+    One: Generated<M>,
+{
+    type Via = <One as Generated<M>>::Via;
+}
+
 #[diagnostic::do_not_recommend]
-impl<S, T: ProstField<S>> ProstField<Optional<S>> for Option<T> {
+impl<S, T: Sendable<Prost<S>>> Sendable<Prost<Optional<S>>> for Option<T> {
     type Via = Optional<T::Via>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<S, T: ProstField<S> + NoMessage> ProstField<Boxed<S>> for Box<T> {
+impl<S, T: Sendable<Prost<S>> + NoMessage> Sendable<Prost<Boxed<S>>> for Box<T> {
     type Via = Boxed<T::Via>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<M: Message + Default + 'static> ProstField<Many> for Vec<M> {
+impl<M: Message + Default + Debug + 'static> Sendable<Prost<Many>> for Vec<M> {
     type Via = Many;
 }
 
 #[diagnostic::do_not_recommend]
-impl<K: Value + Eq + Hash, M: Message + Default + 'static> ProstField<Entries<One>>
+impl<K: Value + Eq + Hash, M: Message + Default + Debug + 'static> Sendable<Prost<Entries<One>>>
     for HashMap<K, M>
 {
     type Via = Entries<One>;
 }
 
 #[diagnostic::do_not_recommend]
-impl<K: Value + Ord, M: Message + Default + 'static> ProstField<Entries<One>> for BTreeMap<K, M> {
+impl<K: Value + Ord, M: Message + Default + Debug + 'static> Sendable<Prost<Entries<One>>>
+    for BTreeMap<K, M>
+{
     type Via = Entries<One>;
 }
 
@@ -93,12 +101,12 @@ impl<K: Value + Ord, M: Message + Default + 'static> ProstField<Entries<One>> fo
 pub struct One;
 
 impl<M: Message> Put<M> for One {
-    fn put(message: &M, tag: u32, out: &mut BytesMut) {
+    fn put(message: &M, tag: u32, out: &mut Output<'_>) {
         key(tag, WireType::LengthDelimited, out);
         let len = message.encoded_len();
         varint(len as u64, out);
-        announce(len, out);
-        message.encode_raw(out);
+        out.announce(len);
+        message.encode_raw(&mut **out);
     }
 
     fn write<S: Serializer>(message: &M, out: S) -> Result<S::Ok, S::Error> {
@@ -106,13 +114,13 @@ impl<M: Message> Put<M> for One {
     }
 }
 
-impl<M: Message + Default + 'static> Via<M> for One {
+impl<M: Message + Default + Debug + 'static> Via<M> for One {
     fn take(wire: WireType, input: &mut Input<'_>) -> Result<M, DecodeError> {
-        Ok(M::decode(Bytes::take_as_field(wire, input)?)?)
+        Ok(M::decode(take_charged::<M>(wire, input)?)?)
     }
 
     fn merge(old: &mut M, wire: WireType, input: &mut Input<'_>) -> Result<(), DecodeError> {
-        Ok(old.merge(Bytes::take_as_field(wire, input)?)?)
+        Ok(old.merge(take_charged::<M>(wire, input)?)?)
     }
 
     fn absent(_: &mut Input<'_>) -> Result<M, DecodeError> {
@@ -125,7 +133,46 @@ impl<M: Message + Default + 'static> Via<M> for One {
     }
 
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<M, D::Error> {
-        M::decode(<Bytes as Value>::deserialize(input)?).map_err(de::Error::custom)
+        if is_own::<D::Error>() && needs_drop::<M>() {
+            return input.deserialize_newtype_struct(PROST_FIELD, LentSlice(PhantomData));
+        }
+        decode_lent(<Bytes as Value>::deserialize(input)?)
+    }
+}
+
+/// Reads an encoded message, and charges the memory that it will take as an `M`.
+fn take_charged<M: Message + Default + Debug + 'static>(
+    wire: WireType,
+    input: &mut Input<'_>,
+) -> Result<Bytes, DecodeError> {
+    let encoded = Bytes::take_as_field(wire, input)?;
+    input.budget().charge(prost_bytes::<M>(&encoded))?;
+    Ok(encoded)
+}
+
+fn decode_lent<M: Message + Default + Debug + 'static, E: de::Error>(
+    encoded: Bytes,
+) -> Result<M, E> {
+    if let bytes @ 1.. = prost_bytes::<M>(&encoded) {
+        charge_lent(bytes, encoded.len()).map_err(E::custom)?;
+    }
+    M::decode(encoded).map_err(E::custom)
+}
+
+/// Name with which a message of prost requests a [slice](super::SLICED) from the deserializer of this crate, together with its budget.
+pub(crate) const PROST_FIELD: &str = "blixard::Prost";
+
+struct LentSlice<M>(PhantomData<M>);
+
+impl<M: Message + Default + Debug + 'static> de::Visitor<'_> for LentSlice<M> {
+    type Value = M;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<M, E> {
+        decode_lent(SLICE.take().unwrap_or_default())
     }
 }
 
@@ -134,7 +181,7 @@ impl<M: Message + Default + 'static> Via<M> for One {
 pub struct Many;
 
 impl<M: Message, L: Index<RangeFull, Output = [M]> + ?Sized> Put<L> for Many {
-    fn put(messages: &L, tag: u32, out: &mut BytesMut) {
+    fn put(messages: &L, tag: u32, out: &mut Output<'_>) {
         messages[..].iter().for_each(|it| One::put(it, tag, out));
     }
 
@@ -143,7 +190,7 @@ impl<M: Message, L: Index<RangeFull, Output = [M]> + ?Sized> Put<L> for Many {
     }
 }
 
-impl<M: Message + Default + 'static> Via<Vec<M>> for Many {
+impl<M: Message + Default + Debug + 'static> Via<Vec<M>> for Many {
     fn take(wire: WireType, input: &mut Input<'_>) -> Result<Vec<M>, DecodeError> {
         let mut messages = Vec::new();
         Self::merge(&mut messages, wire, input)?;
@@ -178,7 +225,7 @@ impl<M: Message + Default + 'static> Via<Vec<M>> for Many {
 pub struct Boxed<V>(PhantomData<V>);
 
 impl<T, V: Put<T>> Put<Box<T>> for Boxed<V> {
-    fn put(value: &Box<T>, tag: u32, out: &mut BytesMut) {
+    fn put(value: &Box<T>, tag: u32, out: &mut Output<'_>) {
         V::put(value, tag, out);
     }
 

@@ -8,7 +8,7 @@ use std::{fmt, marker::PhantomData};
 
 use serde::{
     Deserializer, Serializer,
-    de::{DeserializeSeed, EnumAccess, Error, VariantAccess, Visitor},
+    de::{DeserializeSeed, EnumAccess, Error, IgnoredAny, VariantAccess, Visitor},
 };
 
 /// Reads and writes a message, independently of its own implementations of serde's traits.
@@ -20,9 +20,19 @@ pub trait Serial: Sized {
 /// Result of a serializer.
 pub type Written<S> = Result<<S as Serializer>::Ok, <S as Serializer>::Error>;
 
+/// The names in `#[renamed_from(..)]`, each with the position of its field or variant.
+pub type FormerNames = &'static [(&'static str, usize)];
+
 /// Reads an enum.
 pub trait Variants: Sized {
     const VARIANTS: &'static [&'static str];
+    const FORMER_NAMES: FormerNames = &[];
+
+    /// Returns the variant with `#[unknown]`, if there is one, for a variant of which only the name was sent.
+    fn unknown() -> Option<Self> {
+        None
+    }
+
     fn variant<'de, A: VariantAccess<'de>>(position: usize, input: A) -> Result<Self, A::Error>;
 }
 
@@ -32,7 +42,8 @@ pub fn variants<'de, M: Variants, D: Deserializer<'de>>(
     input: D,
     name: &'static str,
 ) -> Result<M, D::Error> {
-    input.deserialize_enum(name, M::VARIANTS, EnumVisitor(PhantomData))
+    let has_names = input.is_human_readable();
+    input.deserialize_enum(name, M::VARIANTS, EnumVisitor(has_names, PhantomData))
 }
 
 #[cold]
@@ -40,24 +51,33 @@ pub fn unknown_variant<T, E: Error>(name: &str) -> Result<T, E> {
     Err(E::custom(format_args!("unknown variant of {name}")))
 }
 
-struct EnumVisitor<M>(PhantomData<M>);
+/// Holds whether the format has names, and so can skip the data of a variant.
+struct EnumVisitor<M>(bool, PhantomData<M>);
 
 impl<'de, M: Variants> Visitor<'de> for EnumVisitor<M> {
     type Value = M;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Position(M::VARIANTS).expecting(f)
+        Position(M::VARIANTS, &[]).expecting(f)
     }
 
     #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, input: A) -> Result<M, A::Error> {
-        let (position, input) = input.variant_seed(Position(M::VARIANTS))?;
+        let (position, input) = input.variant_seed(Position(M::VARIANTS, M::FORMER_NAMES))?;
+        if self.0
+            && position >= M::VARIANTS.len()
+            && let Some(unknown) = M::unknown()
+        {
+            // serde does not tell whether a variant has data. One without data answers with an error, and reads nothing.
+            let _ = input.newtype_variant::<IgnoredAny>();
+            return Ok(unknown);
+        }
         M::variant(position, input)
     }
 }
 
 /// Reads one of these names, or its position. An unknown name has a position after all others.
-pub(super) struct Position(pub(super) &'static [&'static str]);
+pub(super) struct Position(pub(super) &'static [&'static str], pub(super) FormerNames);
 
 impl<'de> DeserializeSeed<'de> for Position {
     type Value = usize;
@@ -86,6 +106,7 @@ impl Visitor<'_> for Position {
 
     fn visit_bytes<E: Error>(self, name: &[u8]) -> Result<usize, E> {
         let position = self.0.iter().position(|known| known.as_bytes() == name);
-        Ok(position.unwrap_or(usize::MAX))
+        let former = || Some(self.1.iter().find(|it| it.0.as_bytes() == name)?.1);
+        Ok(position.or_else(former).unwrap_or(usize::MAX))
     }
 }

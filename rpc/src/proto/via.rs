@@ -1,21 +1,20 @@
 //! [`Via`]: one way to send a field. Records, options and maps are written once, for all ways.
 //!
-//! The attribute of a field selects a trait, such as [`Field`](super::Field), and that trait names the way for the field's type.
+//! [`Sendable`](super::sendable::Sendable) names the way for the type and the attribute of a field.
 
 #![allow(missing_docs, reason = "only generated code uses these items")]
 
 use std::marker::PhantomData;
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{DecodeError, FieldType, Input, Schema};
+use super::{DecodeError, FieldType, Input, Output, Schema};
 
 /// Writes a field of the type `T`, which may be the borrowed form of an argument.
 pub trait Put<T: ?Sized> {
     /// Writes the field in protobuf, with its keys.
-    fn put(value: &T, tag: u32, out: &mut BytesMut);
+    fn put(value: &T, tag: u32, out: &mut Output<'_>);
 
     fn write<S: Serializer>(value: &T, out: S) -> Result<S::Ok, S::Error>;
 }
@@ -80,7 +79,7 @@ pub trait Via<T>: Put<T> {
 
 /// A value, or a reference to it, that serde sends in the way `V`. The type's own traits of serde do not matter.
 #[derive(Debug)]
-pub struct Sent<V, T>(pub(crate) T, PhantomData<V>);
+pub(crate) struct Sent<V, T>(pub(crate) T, PhantomData<V>);
 
 impl<V, T> Sent<V, T> {
     #[inline]

@@ -24,11 +24,11 @@ use crate::{
 };
 
 /// Maximum size of a request, in bytes. A larger request is answered with an error that does not repeat the request.
-pub const MAX_QUESTION_BYTES: usize = 4 * 1024;
+pub(super) const MAX_QUESTION_BYTES: usize = 4 * 1024;
 
 /// Maximum number of bytes of files in an answer. The requested file is always included, even if it is larger. Imports beyond the limit are
 /// omitted, and clients request them separately.
-pub const MAX_ANSWER_BYTES: usize = 1024 * 1024;
+pub(super) const MAX_ANSWER_BYTES: usize = 1024 * 1024;
 
 /// Maximum size of a file. The rest of a message is reserved for the repeated request and the encoding.
 const MAX_FILE_BYTES: usize = MAX_MESSAGE_BYTES - 2 * MAX_QUESTION_BYTES;

@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// Maximum size of a file and its imports together, in bytes.
-pub const MAX_SCHEMA_BYTES: usize = 16 << 20;
+pub(super) const MAX_SCHEMA_BYTES: usize = 16 << 20;
 
 /// Maximum number of files that a file imports, directly or indirectly.
-pub const MAX_SCHEMA_FILES: usize = 4096;
+pub(super) const MAX_SCHEMA_FILES: usize = 4096;
 
 /// Reads the schema of any server with gRPC reflection, version `v1` or `v1alpha`.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl ReflectionClient {
     ///
     /// # Errors
     /// Returns `NOT_FOUND` if the server does not know the symbol, `UNIMPLEMENTED` if it has no reflection, and `RESOURCE_EXHAUSTED` beyond
-    /// [`MAX_SCHEMA_BYTES`] or [`MAX_SCHEMA_FILES`].
+    /// 16 MiB or 4096 files.
     pub async fn files(&mut self, symbol: &str) -> Result<Vec<FileDescriptorProto>> {
         let files = self.encoded_files(symbol).await?.into_iter();
         files

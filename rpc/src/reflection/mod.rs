@@ -16,5 +16,4 @@ mod files;
 mod messages;
 mod router;
 
-pub use answers::{MAX_ANSWER_BYTES, MAX_QUESTION_BYTES};
-pub use client::{MAX_SCHEMA_BYTES, MAX_SCHEMA_FILES, ReflectionClient};
+pub use client::ReflectionClient;

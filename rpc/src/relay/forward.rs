@@ -6,6 +6,7 @@ use super::{
     read_ahead::{Arrived, ReadAhead},
     stream::RequestFailure,
 };
+use crate::oneway::{SequenceSlot, forward};
 use crate::size_limits::SizeLimits;
 use crate::{
     agreement::Declared,
@@ -13,7 +14,7 @@ use crate::{
     code::Code,
     connection::ChannelState,
     connection::Destination,
-    dispatch::{BoxFuture, Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
     status::{Result, Status},
 };
 
@@ -21,7 +22,7 @@ use crate::{
 /// router. It is unrelated to the relay servers of iroh, which forward packets.
 ///
 /// The relay neither decodes nor copies messages, and reads at most two messages ahead of the receiver. It preserves metadata, priorities,
-/// statuses and cancellation, and enforces deadlines even if the other server does not. It learns which methods stream, and delays the
+/// statuses, cancellation and the order of one-way calls, and enforces deadlines even if the other server does not. It learns which methods stream, and delays the
 /// start of a stream by 5 milliseconds if its guess is wrong.
 ///
 /// The other server sees the identity of the relay, not that of the caller. Authorize callers with a layer of the router.
@@ -54,8 +55,8 @@ impl<D: Dispatch> Relay<D> {
     }
 }
 
-impl<D: Dispatch> Dispatch for Relay<D> {
-    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+impl<D: Dispatch> Relay<D> {
+    async fn call(&self, mut request: Request) -> Result<Response> {
         if request.codec != Codec::Protobuf && request.method.descriptor().is_none() {
             // Postcard needs the same schema on both ends, which the relay cannot check.
             return Err(
@@ -94,21 +95,42 @@ impl<D: Dispatch> Dispatch for Relay<D> {
         };
         Ok(response)
     }
+}
 
+impl<D: Dispatch> Dispatch for Relay<D> {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        if let Some(slot) = SequenceSlot::of(&request.state)
+            && let Some(upstream) = self.destination()
+        {
+            return Box::pin(forward(request, slot, upstream, |request| {
+                self.call(request)
+            }))
+            .await;
+        }
+        self.call(request).await
+    }
+
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<D: Dispatch> Terminal for Relay<D> {
     fn size_limits(&self) -> SizeLimits {
-        self.upstream.size_limits()
+        self.upstream.terminal().size_limits()
     }
 
     fn destination(&self) -> Option<Destination> {
-        self.upstream.destination()
+        self.upstream.terminal().destination()
     }
 
     fn channel_state(&self) -> ChannelState {
-        self.upstream.channel_state()
+        self.upstream.terminal().channel_state()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        self.upstream.close_channel()
+        self.upstream.terminal().close_channel()
     }
 }
 

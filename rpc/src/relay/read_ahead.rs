@@ -40,7 +40,7 @@ impl ReadAhead {
         }
         let slot =
             || BuildHasherDefault::<DefaultHasher>::new().hash_one(method.path()) as usize % SLOTS;
-        let (mut first, until) = (None, Instant::now() + PATIENCE);
+        let (mut first, until) = (None, Instant::now() + MAX_WAIT);
         let second = loop {
             let next = match poll_fn(|cx| Poll::Ready(body.poll_next(cx))).await {
                 Poll::Ready(next) => next,
@@ -90,7 +90,7 @@ impl fmt::Debug for ReadAhead {
 }
 
 const SLOTS: usize = 4096;
-const PATIENCE: Duration = Duration::from_millis(5);
+const MAX_WAIT: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {
@@ -100,16 +100,20 @@ mod tests {
     use tokio::{sync::mpsc, time::sleep};
 
     use super::*;
-    use crate::{call::BodyStream, status::Result};
+    use crate::{
+        call::{Amount, BodyStream, Part},
+        status::Result,
+    };
 
     struct Late(mpsc::Receiver<Result<Bytes>>);
 
     impl BodyStream for Late {
-        fn poll_message(
+        fn poll_part(
             mut self: Pin<&mut Self>,
             cx: &mut Context<'_>,
-        ) -> Poll<Option<Result<Bytes>>> {
-            self.0.poll_recv(cx)
+            _: Amount,
+        ) -> Poll<Result<Part>> {
+            self.0.poll_recv(cx).map(Part::of)
         }
     }
 

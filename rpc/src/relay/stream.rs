@@ -9,9 +9,9 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, Body, BodyStream},
-    metadata::Metadata,
+    call::{Body, BodyStream},
     status::{Result, Status},
 };
 
@@ -53,42 +53,32 @@ impl Forwarded {
     pub(super) fn ended_by(self, failure: RequestFailure) -> Self {
         Self { failure, ..self }
     }
-
-    fn poll<T>(
-        &mut self,
-        cx: &mut Context<'_>,
-        one: fn(Bytes) -> T,
-        poll: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        let polled = match self.ahead.pop_front() {
-            Some(next) => Poll::Ready(Some(next.map(one))),
-            None => poll(&mut self.body, cx),
-        };
-        if let Some(status) = self.failure.poll(cx) {
-            return Poll::Ready(Some(Err(status)));
-        }
-        let next = ready!(polled);
-        if let Some(Err(status)) = &next
-            && let Some(report) = self.report.take()
-        {
-            let _ = report.send(status.clone());
-        }
-        Poll::Ready(next)
-    }
 }
 
 impl BodyStream for Forwarded {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.poll(cx, |message| message, Body::poll_next)
-    }
-
-    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.poll(cx, Batch::one, Body::poll_batch)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        (self.on_end)();
-        self.body.take_trailers()
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let polled = match self.ahead.pop_front() {
+            Some(next) => Poll::Ready(Part::of(Some(next))),
+            None => self.body.poll_part(cx, amount),
+        };
+        if let Some(status) = self.failure.poll(cx) {
+            return Poll::Ready(Err(status));
+        }
+        let part = ready!(polled);
+        match (&part, &mut self.report) {
+            (Ok(Part::End(_)), _) => (self.on_end)(),
+            (Err(status), report) => {
+                if let Some(report) = report.take() {
+                    let _ = report.send(status.clone());
+                }
+            }
+            (Ok(Part::Messages(_)), _) => {}
+        }
+        Poll::Ready(part)
     }
 }
 

@@ -4,10 +4,9 @@ use std::{future::ready, sync::Arc};
 
 use super::{Migration, Transport};
 use crate::{
-    call::{Codec, Request, Response},
+    call::{Request, Response},
     dispatch::{BoxFuture, Dispatch, Layer},
     metadata::Metadata,
-    method::{MethodDescriptor, ServiceDescriptor},
     server::Router,
     status::{Result, Status},
 };
@@ -15,8 +14,7 @@ use crate::{
 /// Metadata key of a redirect. The value is the [`Transport::name`] of the transport that carries the service.
 pub(super) const CARRIED_BY: &str = "blixard-carried-by";
 
-/// Metadata key of a redirect. The value is the number of changes of the server's [`Migration`]. Servers of commit `aaa05ce`
-/// do not send it.
+/// Metadata key of a redirect. The value is the number of changes of the server's [`Migration`].
 const REVISION: &str = "blixard-migration-revision";
 
 /// Server layer that enforces a [`Migration`] on one transport.
@@ -34,10 +32,6 @@ pub struct Gate {
     /// Router whose layers decide who may call a method.
     router: Option<Router>,
 }
-
-// The release had these auto traits. The gate only reads the router that it has contained since.
-impl std::panic::UnwindSafe for Gate {}
-impl std::panic::RefUnwindSafe for Gate {}
 
 impl Gate {
     /// Creates a gate that enforces `migration` on calls that arrive over `transport`.
@@ -159,11 +153,7 @@ impl<D: Dispatch> Dispatch for Gated<D> {
         }
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }

@@ -66,7 +66,7 @@
 //! | Accepted and then lost, or waiting on a side that went silent, with an idempotent method | continues |
 //! | The same, with a method that is not idempotent | ends with `UNAVAILABLE` as soon as its transport detects the failure |
 //! | Answered, with a response or with an error | ends with that answer |
-//! | Has sent more of its request stream than is kept ([`MAX_KEPT_BYTES`]) | does not continue |
+//! | Has sent more of its request stream than is kept (256 KiB) | does not continue |
 //! | Has received its first response | stays on its side; an error of the response stream ends it |
 //!
 //! A call is sent at most twice, unless its service moves again between two attempts, or the second side redirects it to a first side
@@ -78,28 +78,26 @@ mod dual;
 mod gate;
 mod migration;
 mod mode;
+#[allow(
+    unused,
+    unreachable_pub,
+    unnameable_types,
+    reason = "lints see generated code only in this crate"
+)]
+mod probe;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-mod service_runner;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-mod sockets;
+mod server;
 
 #[cfg(feature = "config")]
-pub use config::{
-    Compression, ConfigError, GrpcLimits, GrpcSettings, IrohSettings, Relays, RunnerConfig,
-    ServerConfig, TlsSettings, WebOrigins,
-};
-pub(crate) use dual::is_serving;
-pub use dual::{
-    DualChannel, DualConfig, DualStats, MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES, SideStats, Standing,
-};
+pub use config::{ConfigError, ServerConfig, TlsSettings, TomlFile};
+pub use dual::{DualChannel, DualConfig, DualStats, SideState, SideStats};
 pub use gate::{Gate, Gated};
 pub use migration::{Carry, Migration, MigrationStrategy, Prefer};
 pub use mode::{Mode, Transport};
+pub(crate) use probe::probe;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-pub(crate) use service_runner::Gates;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-pub use service_runner::{Running, ServiceRunner};
+pub(crate) use server::ServerPlan;
 #[cfg(feature = "iroh")]
-pub(crate) use sockets::UdpPort;
-#[cfg(feature = "grpc")]
-pub(crate) use sockets::listen;
+pub(crate) use server::{Identity, Lookups, Sockets, bind, key};
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub use server::{Running, ServiceRunner};

@@ -3,12 +3,10 @@
 
 use futures_util::TryFutureExt as _;
 
-use crate::size_limits::SizeLimits;
 use crate::{
     agreement::Declared,
-    call::{Codec, Request, Response},
+    call::{Request, Response},
     dispatch::Dispatch,
-    method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
 
@@ -28,19 +26,15 @@ impl<D: Dispatch> Dispatch for Checked<D> {
                 Some(declared) => declared.without_foreign_detail(status),
                 None => status,
             };
-            check(status.without_detail_type())
+            let status = match method {
+                Some(method) => status.in_method(method.path),
+                None => status,
+            };
+            check(status.served())
         })
     }
 
-    fn size_limits(&self) -> SizeLimits {
-        self.0.size_limits()
-    }
-
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.0)
     }
 }

@@ -1,84 +1,119 @@
 //! Refuses and reports the calls whose client and server could misread each other's values.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
+use crate::call::Part;
 use crate::{
-    agreement::{Claimed, Declared, Verdict, Verdicts},
-    call::{Request, Response},
-    dispatch::{Dispatch, Layer},
+    agreement::{Declared, Verdict, Verdicts},
+    call::{Body, Codec, Peer, Request},
     method::MethodDescriptor,
     observe,
-    peers::Session,
+    peers::{Activity, Session},
+    proto::outline::Surplus,
     status::{Result, Status},
 };
 
 /// Checks the claim of a request. This runs behind all layers, so that only a permitted caller learns anything about the method.
+/// Messages that have not arrived yet are checked when the call reads them.
 ///
 /// # Errors
 /// Returns `FAILED_PRECONDITION` for a conflict, and if the server needs the client's outline.
 #[cold]
 pub(super) fn check(
     verdicts: &Verdicts,
-    request: &Request,
+    request: &mut Request,
     method: &MethodDescriptor,
 ) -> Result<()> {
     let (Some(claim), Some(own)) = (request.claim(), Declared::of(method)) else {
         return Ok(());
     };
     let verdicts = request
-        .extension::<Arc<Verdicts>>()
-        .map_or(verdicts, Arc::as_ref);
-    let reason = match verdicts.judge(claim, own) {
-        Verdict::Agrees => return Ok(()),
+        .state
+        .rare()
+        .and_then(|rare| rare.verdicts.as_deref())
+        .unwrap_or(verdicts);
+    let checked = match verdicts.judge(claim, own) {
         Verdict::Unknown => return Err(Declared::ask(method.path, claim)),
-        Verdict::Conflicts(reason) => reason,
-    };
-    let (path, is_tolerated) = (method.path, request.extension::<Tolerate>().is_some());
-    observe::schema_conflict(path, &request.peer, &reason);
-    if let Some(activity) = request.extension().and_then(Session::activity) {
-        let outcome = if is_tolerated { "tolerated" } else { "refused" };
-        activity.refused(&format!("schema conflict {outcome} for {path}: {reason}"));
-    }
-    if is_tolerated {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "{path}: the schemas of the client and the server conflict: {reason}; `tolerate_schema_conflicts` on \
-         the server runs such calls anyway"
-    ))
-    .with_not_accepted())
-}
-
-/// Marks the requests of a router with `tolerate_schema_conflicts`.
-#[derive(Clone)]
-pub(super) struct Tolerate;
-
-/// A layer that passes [`Tolerate`] or an `Arc` of [`Verdicts`] to [`check`].
-pub(super) struct Provide<T>(pub(super) T);
-
-impl<T: Clone + Send + Sync + 'static> Layer for Provide<T> {
-    type Dispatch<D: Dispatch> = Providing<D, T>;
-
-    fn layer<D: Dispatch>(&self, inner: D) -> Providing<D, T> {
-        let value = self.0.clone();
-        Providing { inner, value }
-    }
-}
-
-pub(super) struct Providing<D, T> {
-    inner: D,
-    value: T,
-}
-
-impl<D: Dispatch, T: Clone + Send + Sync + 'static> Dispatch for Providing<D, T> {
-    fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
-        if request.claimed != Claimed::Nothing {
-            request.set_extension(self.value.clone());
+        Verdict::Conflicts(reason) => Reporter::new(request, method).conflict(&reason),
+        Verdict::Extends(surplus) if request.codec == Codec::Protobuf => {
+            let screen = Screen {
+                surplus,
+                own,
+                reporter: Reporter::new(request, method),
+            };
+            if let Some(message) = request.body.as_one() {
+                screen.check(message)
+            } else {
+                let mut body = mem::replace(&mut request.body, Body::empty());
+                request.body = Body::from_fn(move |cx, _| {
+                    body.poll_next(cx).map(|next| {
+                        Part::of(next.map(|message| {
+                            message.and_then(|message| screen.check(&message).map(|()| message))
+                        }))
+                    })
+                });
+                Ok(())
+            }
         }
-        self.inner.dispatch(request)
+        // Postcard needs the same fields on both sides.
+        Verdict::Agrees | Verdict::Extends(_) => Ok(()),
+    };
+    checked.map_err(Status::with_not_accepted)
+}
+
+/// Reports the conflicts of one call.
+struct Reporter {
+    path: &'static str,
+    peer: Peer,
+    activity: Option<Arc<Activity>>,
+    is_tolerated: bool,
+}
+
+impl Reporter {
+    fn new(request: &Request, method: &MethodDescriptor) -> Self {
+        let state = &request.state;
+        Self {
+            path: method.path,
+            peer: request.peer.clone(),
+            activity: Session::of_connection(state)
+                .and_then(Session::activity)
+                .cloned(),
+            is_tolerated: state.rare().is_some_and(|rare| rare.tolerates_conflicts),
+        }
     }
 
-    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
-        Some(&self.inner)
+    /// Reports a conflict, and returns the refusal unless the router tolerates conflicts.
+    fn conflict(&self, reason: &str) -> Result<()> {
+        let path = self.path;
+        observe::schema_conflict(path, &self.peer, reason);
+        if let Some(activity) = &self.activity {
+            let outcome = if self.is_tolerated {
+                "tolerated"
+            } else {
+                "refused"
+            };
+            activity.refused(&format!("schema conflict {outcome} for {path}: {reason}"));
+        }
+        if self.is_tolerated {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "{path}: the schemas of the client and the server conflict: {reason}; `tolerate_schema_conflicts` on \
+             the server runs such calls anyway"
+        )))
+    }
+}
+
+/// Refuses the messages in which a field is set that only the client has.
+struct Screen {
+    surplus: Arc<Surplus>,
+    own: &'static Declared,
+    reporter: Reporter,
+}
+
+impl Screen {
+    fn check(&self, message: &[u8]) -> Result<()> {
+        let found = self.surplus.find(&self.own.outline, message)?;
+        found.map_or(Ok(()), |reason| self.reporter.conflict(&reason))
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use pin_project_lite::pin_project;
 
 use crate::{
-    call::{Expiry, Response, catch},
+    call::{Expiry, Response, catch, contain},
     method::MethodDescriptor,
     status::{Result, Status},
 };
@@ -22,7 +22,7 @@ pub(super) fn guarded<F>(handler: Result<(&'static MethodDescriptor, Expiry, F)>
         Ok((method, expiry, handler)) => Guarded::Runs {
             method,
             expiry,
-            handler,
+            handler: Some(handler),
         },
         Err(status) => Guarded::Refused {
             status: Some(status),
@@ -38,10 +38,19 @@ pin_project! {
         Runs {
             method: &'static MethodDescriptor,
             expiry: Expiry,
+            // `None` only in the destructor.
             #[pin]
-            handler: F,
+            handler: Option<F>,
         },
         Refused { status: Option<Status> },
+    }
+
+    impl<F> PinnedDrop for Guarded<F> {
+        fn drop(this: Pin<&mut Self>) {
+            if let Projected::Runs { mut handler, .. } = this.project() {
+                contain(|| handler.set(None));
+            }
+        }
     }
 }
 
@@ -54,7 +63,11 @@ impl<F: Future<Output = Result<Response>>> Future for Guarded<F> {
                 method,
                 expiry,
                 handler,
-            } => match catch(method.path, "handler", || handler.poll(cx)) {
+            } => match catch(method.path, "handler", || {
+                handler
+                    .as_pin_mut()
+                    .map_or(Poll::Pending, |handler| handler.poll(cx))
+            }) {
                 Ok(Poll::Ready(output)) => Poll::Ready(output.map_err(Status::of_handler)),
                 Ok(Poll::Pending) => expiry.poll(cx).map(|status| {
                     if method.oneway {

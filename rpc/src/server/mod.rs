@@ -2,31 +2,31 @@
 
 mod checked;
 mod conflicts;
-mod entrance;
+mod execution;
 mod guard;
+mod limits;
+mod precheck;
 
 mod lookup;
-mod question;
+mod outline_request;
 mod requests;
-mod router;
+pub(crate) mod router;
 mod runners;
 mod schedule;
 mod service;
-mod shape;
-mod start;
+pub(crate) mod shape;
+
 mod subscription;
 
 #[cfg(feature = "grpc")]
 pub(crate) use checked::Checked;
-#[cfg(feature = "grpc-connect")]
-pub(crate) use router::DryRun;
-pub use router::Router;
 
+pub(crate) use router::Router;
+
+#[cfg(feature = "grpc")]
+pub(crate) use execution::panicked;
+pub(crate) use execution::{Execution, Started, execute, too_many_trailers};
 #[cfg(feature = "grpc")]
 pub(crate) use runners::MAX_BATCH_TIME;
 pub(crate) use schedule::{Order, Schedule};
 pub use service::{Server, Service};
-pub use shape::Call;
-pub(crate) use start::{HandlerFuture, Started, too_many_trailers};
-#[cfg(feature = "grpc")]
-pub(crate) use start::{check_response, panicked};

@@ -3,11 +3,10 @@
 use std::{
     mem,
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
-use bytes::Bytes;
-
+use crate::call::{Amount, Part};
 use crate::{
     call::{Batch, Body, BodyStream},
     platform::has_workers,
@@ -40,30 +39,27 @@ impl Requests {
 }
 
 impl BodyStream for Requests {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        while self.held.is_empty()
-            && let Some(batch) = ready!(self.as_mut().poll_batch(cx)?)
-        {
-            self.held = batch;
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        if let Some(messages) = self.held.split_off(amount) {
+            return Poll::Ready(Ok(Part::Messages(messages)));
         }
-        Poll::Ready(self.held.next().map(Ok))
-    }
-
-    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        if !self.held.is_empty() {
-            return Poll::Ready(Some(Ok(mem::replace(&mut self.held, Batch::EMPTY))));
-        }
-        let polled = self.body.poll_batch(cx);
+        let polled = self.body.poll_part(cx, Amount::Ready);
         match (
             mem::replace(&mut self.has_waited, polled.is_pending()),
             polled,
         ) {
-            (has_waited, Poll::Ready(Some(Ok(batch))))
-                if has_waited || batch.size_bytes() >= LARGE_BYTES =>
-            {
+            (has_waited, Poll::Ready(Ok(Part::Messages(batch)))) => {
+                let yields = has_waited || batch.size_bytes() >= LARGE_BYTES;
                 self.held = batch;
-                cx.waker().wake_by_ref();
-                Poll::Pending
+                if yields {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                self.poll_part(cx, amount)
             }
             (_, polled) => polled,
         }

@@ -4,26 +4,28 @@ use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use super::{
     checked::Checked,
-    conflicts::{Provide, Tolerate},
-    entrance::Foreign,
     lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
-    question::{above_layers, below_layers},
+    outline_request::{above_layers, below_layers},
+    precheck::Foreign,
     service::{Server, Service},
 };
 use crate::size_limits::SizeLimits;
 use crate::{
-    agreement::{Claimed, Verdicts},
-    call::{Codec, Encoding, Extensions, Method, Peer, Request, Response, Shutdown, Standing},
+    agreement::Claimed,
+    call::{Arrival, Codec, Encoding, Lineage, Method, Peer, Request, Response, Standing},
     connection::ChannelState,
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, lowest},
+    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, Terminal, lowest},
     metadata::HEALTH_PROBE,
     method::{MethodDescriptor, ServiceDescriptor},
-    peers::{Activity, ConnectedPeers, Roles, ServerId, Session},
-    status::Result,
+    peers::{Activity, ConnectedPeers, Rights, Rule, ServerId},
+    status::{Result, Status},
     text::warn,
 };
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-use crate::{call::Hook, peers::Presence};
+use crate::{
+    call::{Hook, Shutdown},
+    peers::{Presence, Session},
+};
 
 /// Combines several services into one [`Dispatch`], which transports serve and clients can call in memory.
 ///
@@ -51,9 +53,18 @@ pub struct Router {
     layers: Vec<Arc<dyn ErasedLayer>>,
     /// The services inside their layers. `None` if there are no layers.
     layered: Option<Channel>,
-    /// The [`Shutdown`] of the server and the session of a connection. Requests share this list, so
-    /// that they allocate nothing.
-    pub(crate) extensions: Extensions,
+    /// The `Authorize` layers alone.
+    authorizers: Option<Channel>,
+    /// Set in the router of a server or a connection. Its requests share the value, so that they allocate nothing.
+    pub(crate) arrival: Option<Arc<Arrival>>,
+    /// The total for the memory of requests. Clones share it, so that it covers all transports.
+    pub(crate) memory: Arc<crate::admission::InboundMemory>,
+    /// Whether this is the router of a connection, which a revocation closes.
+    owns_connection: bool,
+    allows_everyone: bool,
+    /// The services that peers with a known key may call without a ticket.
+    known_peers: Vec<(&'static str, Knows)>,
+    tolerates_conflicts: bool,
     pub(crate) peers: Option<ConnectedPeers>,
     pub(crate) encoding: Option<Encoding>,
     pub(crate) max_silence: Option<std::time::Duration>,
@@ -67,6 +78,8 @@ pub struct Router {
     /// Set in the router of an inspected connection.
     activity: Option<Arc<Activity>>,
 }
+
+type Knows = Arc<dyn Fn(&Peer) -> bool + Send + Sync>;
 
 impl Router {
     /// Creates a router without services.
@@ -89,6 +102,11 @@ impl Router {
         self.table()
             .inline
             .extend(S::INLINE.iter().map(|it| S::descriptor().methods[*it].path));
+        if let Some(knows) = server.knows {
+            let target = Arc::clone(server.target());
+            self.known_peers
+                .push((S::NAME, Arc::new(move |peer| knows(&target, peer))));
+        }
         self.add_channel(S::descriptor(), Channel::new(server))
     }
 
@@ -103,9 +121,8 @@ impl Router {
         descriptor: &'static ServiceDescriptor,
         dispatch: impl Dispatch,
     ) -> Self {
-        // The dispatch may create a server for each call, which would compare the schemas each time.
-        let dispatch = Provide(Arc::<Verdicts>::default()).layer(dispatch);
-        self.add_channel(descriptor, Channel::new(Foreign(Checked(dispatch))))
+        let dispatch = Foreign::new(Checked(dispatch), Some(Arc::default()));
+        self.add_channel(descriptor, Channel::new(dispatch))
     }
 
     #[track_caller]
@@ -135,7 +152,9 @@ impl Router {
     pub(crate) fn add_by_name(mut self, name: &'static str, channel: Channel) -> Self {
         self.assert_free(name);
         let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
-        by_path.named.insert(name, Channel::new(Foreign(channel)));
+        by_path
+            .named
+            .insert(name, Channel::new(Foreign::new(channel, None)));
         self.rebuild()
     }
 
@@ -175,8 +194,8 @@ impl Router {
     #[must_use]
     pub fn fallback(mut self, dispatch: impl Dispatch) -> Self {
         let by_path = Arc::make_mut(self.services.by_path.get_or_insert_default());
-        by_path.forwards = !matches!(dispatch.channel_state(), ChannelState::Unknown);
-        by_path.fallback = Some(Channel::new(Foreign(Checked(dispatch))));
+        by_path.forwards = !matches!(dispatch.terminal().channel_state(), ChannelState::Unknown);
+        by_path.fallback = Some(Channel::new(Foreign::new(Checked(dispatch), None)));
         self.rebuild()
     }
 
@@ -215,13 +234,41 @@ impl Router {
     }
 
     /// Runs calls whose client and server could misread each other's values, and only logs a warning. By
-    /// default, such calls fail with `FAILED_PRECONDITION`.
+    /// default, such calls fail with `FAILED_PRECONDITION`. The server then also skips the unknown fields of serde values, without a warning.
     ///
     /// The setting belongs on the router to which the service was added. It does not pass a relay or a service of tonic.
     /// The metric and inspection still show the conflicts. The [guide](crate::guide::upgrading) explains them.
     #[must_use]
-    pub fn tolerate_schema_conflicts(self) -> Self {
-        self.layer(Provide(Tolerate))
+    pub const fn tolerate_schema_conflicts(mut self) -> Self {
+        self.tolerates_conflicts = true;
+        self
+    }
+
+    /// Admits every caller that can reach the server. Use it for a public service. Every caller then is a
+    /// [peer](crate::peers::ConnectedPeers) of the server; to admit the callers that have a token, use [`Authorize`](crate::middleware::Authorize).
+    ///
+    /// Without this setting and without a [rule](crate::guide::middleware), a caller over iroh needs the ticket of the server, and gRPC
+    /// listens only on loopback. Rules and revocations apply with this setting too.
+    #[must_use]
+    pub const fn allow_everyone(mut self) -> Self {
+        self.allows_everyone = true;
+        self
+    }
+
+    /// Returns whether the author has said who may call: with a rule, or by admitting everyone.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn names_its_callers(&self) -> bool {
+        self.allows_everyone || self.has_rule()
+    }
+
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn has_rule(&self) -> bool {
+        self.admit.is_some() || self.layers.iter().any(|layer| layer.is_rule_erased())
+    }
+
+    /// Returns a copy of the facts that the requests of this router get.
+    pub(crate) fn arrival(&self) -> Arrival {
+        self.arrival.as_deref().cloned().unwrap_or_default()
     }
 
     /// Lists the connections on which iroh and gRPC serve this router in `peers`.
@@ -252,25 +299,45 @@ impl Router {
         transport: &'static str,
         standing: Option<Standing>,
     ) -> (Presence, Self) {
-        let roles = match standing {
-            None => None,
-            // The connection of an unknown peer is about to end, also if the peer gains a role.
-            Some(Standing::Unknown) => Some(Arc::new(move |_: &Peer| standing) as Roles),
-            Some(_) => self.roles(&peer),
-        };
-        let presence = Presence::new(peer, transport, roles, self.peers.as_ref());
+        let mut rights = self.rights(&peer);
+        // The connection of an unknown peer is about to end, also if the peer gains a role.
+        if standing == Some(Standing::Unknown) {
+            rights.roles = Some(Arc::new(move |_: &Peer| standing));
+        }
+        let presence = Presence::new(peer, transport, rights, self.peers.as_ref());
         let mut router = self.clone();
-        router.extensions.insert(presence.session.clone());
+        router.arrival = Some(presence.session.arrival(self.arrival()));
+        router.owns_connection = true;
         router.activity = presence.session.activity().cloned();
         (presence, router)
     }
 
-    /// Returns the source of the standings, if a layer distinguishes this peer.
-    pub(crate) fn roles(&self, peer: &Peer) -> Option<Roles> {
-        let layers = self.standing(peer).map(|_| self.layers.clone())?;
-        Some(Arc::new(move |peer| {
-            lowest(layers.iter().map(|it| it.standing_erased(peer)))
-        }))
+    /// Returns what decides whether this peer is listed and called.
+    pub(crate) fn rights(&self, peer: &Peer) -> Rights {
+        let layers = self.standing(peer).map(|_| self.layers.clone());
+        Rights {
+            roles: layers.map(|layers| {
+                Arc::new(move |peer: &Peer| {
+                    lowest(layers.iter().map(|layer| layer.standing_erased(peer)))
+                }) as _
+            }),
+            rule: self.authorizers.clone().map(|authorizers| {
+                // The permission to use a tool does not make a caller a peer.
+                let is_own = |service: &&ServiceDescriptor| {
+                    !["grpc.", "blixard.inspect."]
+                        .iter()
+                        .any(|tool| service.name.starts_with(tool))
+                };
+                Rule {
+                    authorizers,
+                    methods: self
+                        .services()
+                        .filter(is_own)
+                        .flat_map(|service| service.methods)
+                        .collect(),
+                }
+            }),
+        }
     }
 
     /// Tells inspection about a connection that was refused before it had a session.
@@ -284,7 +351,10 @@ impl Router {
     /// Passes the shutdown signal of a server to the handlers.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn with_shutdown(mut self, shutdown: Shutdown) -> Self {
-        self.extensions.insert(shutdown);
+        self.arrival = Some(Arc::new(Arrival {
+            shutdown: Some(shutdown),
+            ..self.arrival()
+        }));
         self.peers.iter().for_each(|it| it.set_limits(self.sizes));
         self
     }
@@ -316,6 +386,7 @@ impl Router {
     /// all others. If the layer passes on a call to an unknown method, the call is answered with `UNIMPLEMENTED`.
     #[must_use]
     pub fn layer(mut self, layer: impl Layer) -> Self {
+        self.authorizers = layer.authorizers(self.authorizers.take());
         self.layers.push(Arc::new((layer, LayerState::default())));
         self.rebuild()
     }
@@ -326,6 +397,22 @@ impl Router {
             .table
             .by_name
             .values()
+            .map(|entry| entry.descriptor)
+    }
+
+    /// Returns the names of the services that this peer may call without a ticket.
+    #[cfg(feature = "iroh")]
+    pub(crate) fn services_that_know(&self, peer: &Peer) -> Vec<&'static str> {
+        let known = self.known_peers.iter().filter(|(_, knows)| knows(peer));
+        known.map(|(name, _)| *name).collect()
+    }
+
+    /// Returns the services that a hello may offer in postcard. The schema of a server behind a channel can differ, or change.
+    #[cfg(feature = "iroh")]
+    pub(crate) fn local_services(&self) -> impl Iterator<Item = &'static ServiceDescriptor> + '_ {
+        let entries = self.services.table.by_name.values();
+        entries
+            .filter(|entry| entry.dispatch.state() == ChannelState::Unknown)
             .map(|entry| entry.descriptor)
     }
 
@@ -362,16 +449,36 @@ impl Router {
 }
 
 impl Router {
+    /// Returns whether the request needs nothing but its service. Each further step would copy the request.
     #[inline]
+    fn is_direct(&self, request: &Request) -> bool {
+        self.activity.is_none()
+            && (self.owns_connection || self.peers.is_none())
+            && !self.may_ask(request)
+            && (self.identity.is_none() || request.metadata.is_empty())
+    }
+
+    #[inline(never)]
     fn answer<'a>(
         &self,
         request: Request,
         call: impl FnOnce(Request) -> BoxFuture<'a, Result<Response>>,
     ) -> BoxFuture<'a, Result<Response>> {
-        let identity = self.identity.as_ref();
-        match &self.activity {
-            None => ServerId::answer(identity, request, call),
-            Some(activity) => activity.incoming(request, |it| ServerId::answer(identity, it, call)),
+        let (identity, may_ask) = (self.identity.as_ref(), self.may_ask(&request));
+        let call = move |request| {
+            if may_ask {
+                above_layers(request, call)
+            } else {
+                call(request)
+            }
+        };
+        let call = |request| ServerId::answer(identity, request, call);
+        match (&self.activity, &self.peers) {
+            (Some(activity), _) => activity.incoming(request, call),
+            (None, Some(peers)) if !self.owns_connection => {
+                peers.revocable(request.peer.clone()).call(request, call)
+            }
+            (None, _) => call(request),
         }
     }
 
@@ -382,18 +489,15 @@ impl Router {
     }
 
     /// Returns the channel for the request: the outermost layer, or the service if there are no layers.
+    #[inline]
     fn route(&self, request: &mut Request) -> Result<&Channel> {
-        if !self.extensions.is_empty() {
-            if request.extensions.is_empty() {
-                request.extensions = self.extensions.clone();
-            } else if !request.extensions.follows(&self.extensions)
-                && let Some(shutdown) = self.extensions.get::<Shutdown>()
-            {
-                request.set_extension(shutdown.clone());
-                if let Some(session) = self.extensions.get::<Session>() {
-                    request.set_extension(session.clone());
-                }
-            }
+        if request.state.arrival.is_none()
+            && let Some(arrival) = &self.arrival
+        {
+            request.arrive(Arc::clone(arrival));
+        }
+        if self.tolerates_conflicts {
+            request.state.rare_mut().tolerates_conflicts = true;
         }
         if let Some(compression) = &request.compression {
             compression.responses.set_encoding(self.encoding);
@@ -416,6 +520,7 @@ impl Router {
             // such a method for a known one.
             Err(_) => unknown(request),
         }
+        request.lineage = Lineage::Routed;
         Ok(layered)
     }
 }
@@ -434,9 +539,7 @@ impl Dispatch for Router {
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) if self.may_ask(&request) => self.answer(request, |it| {
-                above_layers(it, |it| channel.dispatch_boxed(it))
-            }),
+            Ok(channel) if self.is_direct(&request) => channel.dispatch_boxed(request),
             Ok(channel) => self.answer(request, |it| channel.dispatch_boxed(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
@@ -447,14 +550,19 @@ impl Dispatch for Router {
         mut request: Request,
     ) -> BoxFuture<'static, Result<Response>> {
         match self.route(&mut request) {
-            Ok(channel) if self.may_ask(&request) => {
-                self.answer(request, |it| above_layers(it, |it| channel.owned(it)))
-            }
+            Ok(channel) if self.is_direct(&request) => channel.owned(request),
             Ok(channel) => self.answer(request, |it| channel.owned(it)),
             Err(status) => Box::pin(ready(Err(status))),
         }
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Router {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.services.codec(service)
     }
@@ -490,10 +598,6 @@ impl fmt::Debug for Router {
             .finish()
     }
 }
-
-/// Extension of a request that passes the layers, and then fails with `INVALID_ARGUMENT` instead of reaching a service.
-#[cfg(feature = "grpc-connect")]
-pub(crate) struct DryRun;
 
 /// The services without layers.
 #[derive(Clone, Default)]
@@ -539,18 +643,29 @@ impl Services {
         self.table.by_name.get(name)
     }
 
+    #[inline]
     fn lookup(&self, request: &Request) -> Result<(&Entry, &'static MethodDescriptor)> {
         if let Method::Known(method) = &request.method
             && let Some(entry) = self.known(method.service())
         {
             return Ok((entry, method));
         }
+        self.lookup_by_name(request)
+    }
+
+    fn lookup_by_name(&self, request: &Request) -> Result<(&Entry, &'static MethodDescriptor)> {
         let path = request.method.path();
         let name = match &request.method {
             Method::Known(method) => method.service().name,
             Method::Path(_) => service_of(path).ok_or_else(|| not_a_path(path))?,
         };
-        let entry = self.find(name).ok_or_else(|| no_such_service(name))?;
+        let entry = self.find(name).ok_or_else(|| {
+            if is_plain(path) {
+                no_such_service(name)
+            } else {
+                not_a_path(path)
+            }
+        })?;
         let method = resolve(entry.descriptor, &request.method, request.codec)?;
         Ok((entry, method))
     }
@@ -565,10 +680,11 @@ impl Services {
     }
 
     /// Returns the channel of the service, and resolves the method of the request.
+    #[inline]
     fn route(&self, request: &mut Request) -> Result<&Channel> {
         #[cfg(feature = "grpc-connect")]
-        if request.extension::<DryRun>().is_some() {
-            return Err(crate::status::Status::invalid_argument(
+        if request.state.rare().is_some_and(|rare| rare.is_dry_run) {
+            return Err(Status::invalid_argument(
                 "the content type does not suit the method",
             ));
         }
@@ -587,6 +703,9 @@ impl Dispatch for Services {
     }
 
     fn dispatch_boxed(&self, mut request: Request) -> BoxFuture<'_, Result<Response>> {
+        if request.lineage != Lineage::Routed {
+            return Box::pin(ready(Err(rebuilt(&request))));
+        }
         match self.route(&mut request) {
             Ok(channel) if request.claimed == Claimed::Other => {
                 below_layers(request, |it| channel.dispatch_boxed(it))
@@ -596,6 +715,13 @@ impl Dispatch for Services {
         }
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Services {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         match self.known(service).or_else(|| self.find(service.name)) {
             Some(entry) => entry.dispatch.codec(service),
@@ -614,6 +740,8 @@ trait ErasedLayer: Send + Sync {
     fn standing_erased(&self, peer: &Peer) -> Option<Standing>;
     fn permits_erased(&self, peer: &Peer, path: &str) -> bool;
     fn reverse_erased(&self, channel: Channel) -> Channel;
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    fn is_rule_erased(&self) -> bool;
 }
 
 impl<L: Layer> ErasedLayer for (L, LayerState) {
@@ -637,6 +765,22 @@ impl<L: Layer> ErasedLayer for (L, LayerState) {
     fn reverse_erased(&self, channel: Channel) -> Channel {
         self.0.reverse(channel)
     }
+
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    fn is_rule_erased(&self) -> bool {
+        self.0.is_rule()
+    }
+}
+
+/// Returns the refusal of a request that has lost its caller and its claim, so that neither could be checked.
+#[cold]
+fn rebuilt(request: &Request) -> Status {
+    Status::internal(format!(
+        "{:?}: a layer of the server has built a new `Request`, which lacks the connection and the schema of the caller; change the \
+         fields of the request that the layer has received, or write the layer with `from_fn`",
+        request.method
+    ))
+    .with_not_accepted()
 }
 
 fn address(service: &'static ServiceDescriptor) -> usize {

@@ -17,7 +17,7 @@ use tokio::sync::SetOnce;
 use super::runners::Runners;
 use crate::{
     dispatch::BoxFuture,
-    platform::{Sleep, has_workers, requeue, sleep},
+    platform::{Sleep, has_workers, is_simulated, requeue, sleep},
 };
 
 /// The later calls that wait for a one-way call.
@@ -137,14 +137,6 @@ impl Drop for Begun {
     fn drop(&mut self) {
         let _ = self.0.set(());
     }
-}
-
-fn is_simulated() -> bool {
-    #[cfg(feature = "testing")]
-    if crate::platform::simulated::Process::current().is_some() {
-        return true;
-    }
-    false
 }
 
 /// Time after which a waiting writer looks at its batch again. Usually a runner wakes it. But if no worker is ever idle, the runners can

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     agreement::{Claimed, Verdicts, service_id},
-    call::{Codec, Request, Response},
-    dispatch::{BoxFuture, Dispatch},
+    call::{Codec, Peer, Request, Response},
+    dispatch::{BoxFuture, Dispatch, Terminal},
     method::{MethodDescriptor, ServiceDescriptor},
     status::Result,
 };
@@ -52,6 +52,7 @@ pub struct Server<S, T> {
     target: Arc<T>,
     /// Created on demand, because `from_arc` is `const`.
     verdicts: OnceLock<Arc<Verdicts>>,
+    pub(super) knows: Option<fn(&T, &Peer) -> bool>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -66,8 +67,17 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
         Self {
             target,
             verdicts: OnceLock::new(),
+            knows: None,
             service: PhantomData,
         }
+    }
+
+    /// Lets the peers that `knows` accepts call this service without a ticket. For a service that checks the key of each caller itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_known_peers(mut self, knows: fn(&T, &Peer) -> bool) -> Self {
+        self.knows = Some(knows);
+        self
     }
 
     /// Returns the descriptor of the service.
@@ -94,7 +104,11 @@ impl<S: Service<T>, T: Send + Sync + 'static> Server<S, T> {
         guarded(method.and_then(|method| {
             request.resolve_to(method);
             if request.claimed == Claimed::Other {
-                conflicts::check(self.verdicts.get_or_init(Arc::default), &request, method)?;
+                conflicts::check(
+                    self.verdicts.get_or_init(Arc::default),
+                    &mut request,
+                    method,
+                )?;
             }
             request.attempt.executions.count();
             let call = Call::new(request, method, Self::takes_context(method));
@@ -116,6 +130,13 @@ impl<S: Service<T>, T: Send + Sync + 'static> Dispatch for Server<S, T> {
         Box::pin(self.handle(request))
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<S: Service<T>, T: Send + Sync + 'static> Terminal for Server<S, T> {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         let own = S::descriptor();
         if ptr::eq(service, own)
@@ -137,6 +158,7 @@ impl<S, T> Clone for Server<S, T> {
         Self {
             target: Arc::clone(&self.target),
             verdicts: Arc::clone(self.verdicts.get_or_init(Arc::default)).into(),
+            knows: self.knows,
             service: PhantomData,
         }
     }

@@ -6,27 +6,29 @@ use std::{
     marker::PhantomData,
     mem,
     pin::{Pin, pin},
-    sync::Arc,
     task::{Context as TaskContext, Poll, ready},
 };
 
 use bytes::Bytes;
 
 use super::{
-    entrance::{due, enter},
+    precheck::{due, enter},
     requests::Requests,
     subscription::Subscription,
 };
+use crate::call::Contained;
+use crate::call::{Amount, Part};
+use crate::oneway::SequenceSlot;
 use crate::{
     agreement::mark_compared,
     call::{
-        Batch, Body, BodyStream, CallError, Codec, Coding, Context, Encoded, Expiry, Extensions,
-        Method, Request, Response, Side, Streaming, Ticket, catch, check_metadata,
+        Body, BodyStream, CallError, CallState, Charge, Codec, Coding, Context, Decoding, Encoded,
+        Expiry, Extensions, Method, Request, Response, Side, Streaming, catch, check_metadata,
     },
     dispatch::BoxFuture,
     metadata::Metadata,
-    method::MethodDescriptor,
-    proto::Unfolded,
+    method::{MethodDescriptor, Priority},
+    proto::Recipient,
     status::{Result, Status},
 };
 use crate::{
@@ -43,11 +45,12 @@ pub struct Call<A = Response> {
     /// The origin of the deadline.
     side: Side,
     /// Values of middleware, which live as long as the call.
-    extensions: Extensions,
+    _extensions: Extensions,
+    state: CallState,
     method: &'static MethodDescriptor,
     context: HandlerContext,
-    /// Share of the memory budget of all decoded messages. The call holds it for as long as the handler may use the request.
-    unfolded: Unfolded,
+    /// Memory of the decoded request. The call holds it for as long as the handler may use the request.
+    decoding: Decoding,
     result: PhantomData<fn() -> A>,
 }
 
@@ -71,9 +74,10 @@ impl Call {
             body: request.body,
             codec: request.codec,
             deadline: request.deadline,
-            extensions: request.extensions,
+            _extensions: request.extensions,
+            state: request.state,
             method,
-            unfolded: Unfolded::default(),
+            decoding: Decoding::default(),
             result: PhantomData,
         }
     }
@@ -117,7 +121,7 @@ impl Call {
                 Some(message) => self.decode(message)?,
                 None => self.read_one().await?,
             };
-            enter(self.extensions())?;
+            enter(self.state())?;
             let response = handler(request).await;
             self.answer(response)
         }
@@ -143,7 +147,7 @@ impl Call {
     {
         Box::pin(async move {
             let request = self.read_one().await?;
-            enter(self.extensions())?;
+            enter(self.state())?;
             let responses = handler(request).await;
             self.answer_stream(responses)
         })
@@ -168,7 +172,7 @@ impl Call {
     {
         Box::pin(async move {
             let requests = self.read_stream();
-            enter(self.extensions())?;
+            enter(self.state())?;
             let response = handler(requests).await;
             self.answer(response)
         })
@@ -193,7 +197,7 @@ impl Call {
     {
         Box::pin(async move {
             let requests = self.read_stream();
-            enter(self.extensions())?;
+            enter(self.state())?;
             let responses = handler(requests).await;
             self.answer_stream(responses)
         })
@@ -210,13 +214,14 @@ impl Call {
         Fut: Future<Output = ()> + Send,
     {
         async move {
-            let ticket = self.extensions().get::<Arc<Ticket>>().cloned();
-            let order = due(ticket.as_deref()).await;
+            let slot = SequenceSlot::of(self.state());
+            let order = due(slot.as_deref()).await;
             let request = self.read_one().await?;
             // The call may have waited for its turn, and its caller has left.
             self.expiry()?;
-            enter(self.extensions())?;
-            Ticket::pass_after_start(ticket, pin!(handler(request))).await;
+            enter(self.state())?;
+            let order = order.and(slot.as_ref().map_or(Ok(()), |slot| slot.begin()));
+            SequenceSlot::pass_after_start(slot, pin!(handler(request))).await;
             // The empty message is the encoding of `google.protobuf.Empty`. Only gRPC sends it.
             order.and_then(|()| self.finish(Bytes::new()))
         }
@@ -227,7 +232,11 @@ impl Call {
     pub async fn arguments<Q: 'static, A>(&mut self, pick: fn(Q) -> Option<A>) -> Result<A> {
         let first = self.body.next().await.transpose()?;
         wake_worker().await;
-        let first = first.map(|it| self.decode(it)).transpose()?;
+        let len_bytes = first.as_ref().map_or(0, Bytes::len);
+        let first = first.map(|first| self.decode(first)).transpose()?;
+        // The transport charges a message only until the next one is read, but the handler keeps its arguments.
+        self.decoding
+            .add(len_bytes, payer(self.state(), self.method))?;
         first.and_then(pick).ok_or_else(|| {
             Status::invalid_argument(format!(
                 "{}: the first message of the stream must have the field `arguments`",
@@ -248,11 +257,14 @@ impl Call {
     }
 
     #[inline]
-    fn extensions(&self) -> &Extensions {
-        self.context
-            .0
-            .as_ref()
-            .map_or(&self.extensions, Context::extensions)
+    fn state(&self) -> &CallState {
+        self.context.0.as_ref().map_or(&self.state, Context::state)
+    }
+
+    #[inline]
+    fn request_sizes(&self) -> SizeLimits {
+        let sizes = self.context.1;
+        sizes.max_message_bytes(self.method.limit_within(sizes))
     }
 
     /// Reads a request that must consist of exactly one message.
@@ -268,7 +280,7 @@ impl Call {
             extra?;
             return Err(wrong_number(path, "more than one message"));
         }
-        // The small one-way calls of clients without a `Line` keep their order only while they do not wait.
+        // The small one-way calls of clients without a `Sequencer` keep their order only while they do not wait.
         if is_stream && (!self.method.oneway || message.len() > crate::wire::limits::MAX_HEAD_BYTES)
         {
             wake_worker().await;
@@ -279,24 +291,25 @@ impl Call {
     // `decode`, `answer` and `finish` are inlined because messages would otherwise be copied in and out.
     #[inline(always)]
     fn decode<Q: 'static>(&mut self, message: Bytes) -> Result<Q> {
-        self.unfolded.track(message.len(), || {
-            Coding::of_requests(self.method).decode(
-                message,
-                self.codec,
-                self.method.limit_within(self.context.1),
-                self.method.path,
-            )
-        })
+        let state = self.context.0.as_ref().map_or(&self.state, Context::state);
+        let (payer, sizes) = (|| payer(state, self.method), self.request_sizes());
+        let (len_bytes, recipient) = (message.len(), recipient(state));
+        let decode = || {
+            Coding::of_requests(self.method).decode(message, self.codec, sizes, self.method.path)
+        };
+        self.decoding
+            .track(len_bytes, payer, || recipient.decodes(decode))
     }
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
         Streaming::from_body(
             Requests::wrap(mem::replace(&mut self.body, Body::empty())),
             self.codec,
-            self.method.limit_within(self.context.1),
+            self.request_sizes(),
             self.method.path,
             Coding::of_requests(self.method),
         )
+        .of_requests(payer(self.state(), self.method), recipient(self.state()))
     }
 
     #[inline(always)]
@@ -325,25 +338,29 @@ impl Call {
             responses.map_err(|error| self.context.fail(self.method, Status::of_error(error)))?;
         let metadata = self.context.headers(self.method)?;
         let shutdown = self
-            .extensions()
-            .get()
+            .state()
+            .shutdown()
             .filter(|_| stream.ends_at_shutdown());
+        let subscribed = self
+            .state()
+            .rare()
+            .and_then(|rare| rare.subscribed.as_ref());
         let body = Body::stream(Responses {
-            subscription: shutdown.map(|it| Subscription::new(it, self.extensions().get())),
-            stream: Encoded::new(
+            subscription: shutdown.map(|shutdown| Subscription::new(shutdown, subscribed)),
+            stream: Contained::new(Encoded::new(
                 stream,
                 Coding::of_responses(self.method),
                 self.codec,
                 self.method.limit_within(self.context.1),
                 self.method.path,
-            ),
+            )),
             method: self.method,
             // The deadline may have passed while the handler ran. The stream then begins with that error.
             expiry: self.expiry(),
             context: mem::take(&mut self.context),
             wakes_worker: has_workers(),
-            trailers: Metadata::new(),
-            _unfolded: mem::take(&mut self.unfolded),
+
+            _decoding: mem::take(&mut self.decoding),
         });
         Ok(Response { metadata, body })
     }
@@ -361,81 +378,58 @@ impl Call {
 
 /// Encodes the messages of a response stream until the stream ends, fails, panics or reaches the deadline.
 struct Responses<R: 'static, E> {
-    stream: Encoded<R, E>,
+    stream: Contained<Encoded<R, E>>,
     method: &'static MethodDescriptor,
     expiry: Result<Expiry>,
     /// Sending the head has woken the connection, which must not wait for the first item.
     wakes_worker: bool,
     subscription: Option<Subscription>,
     context: HandlerContext,
-    /// Taken from the context when the stream has ended successfully.
-    trailers: Metadata,
+
     /// Held until the stream is dropped, because the stream may contain the request.
-    _unfolded: Unfolded,
+    _decoding: Decoding,
 }
 
 impl<R, E> Unpin for Responses<R, E> {}
 
 impl<R: Send + 'static, E: CallError> BodyStream for Responses<R, E> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll(cx, |stream, path, cx| {
-            catch(path, "handler", || stream.poll_message(cx))
-                .unwrap_or_else(|panicked| Poll::Ready(Some(Err(panicked))))
-        })
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll(cx, |stream, path, cx| {
-            catch(path, "handler", || stream.poll_batch(cx))
-                .unwrap_or_else(|panicked| stream.fail(panicked))
-        })
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        mem::take(&mut self.get_mut().trailers)
-    }
-}
-
-impl<R: Send + 'static, E: CallError> Responses<R, E> {
-    fn poll<T>(
-        &mut self,
+    fn poll_part(
+        mut self: Pin<&mut Self>,
         cx: &mut TaskContext<'_>,
-        poll: impl FnOnce(
-            &mut Encoded<R, E>,
-            &'static str,
-            &mut TaskContext<'_>,
-        ) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        if mem::take(&mut self.wakes_worker) {
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let this = &mut *self;
+        if mem::take(&mut this.wakes_worker) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let poll = |cx: &mut TaskContext<'_>| match &mut self.subscription {
-            Some(subscription) => {
-                subscription.poll(cx, |cx| poll(&mut self.stream, self.method.path, cx))
-            }
-            None => poll(&mut self.stream, self.method.path, cx),
+        let mut poll_stream = |cx: &mut TaskContext<'_>| {
+            catch(this.method.path, "handler", || this.stream.poll(cx, amount))
+                .unwrap_or_else(|panicked| this.stream.fail(panicked))
         };
-        let end = match &mut self.expiry {
+        let mut poll = |cx: &mut TaskContext<'_>| match &mut this.subscription {
+            Some(subscription) => subscription.poll(cx, &mut poll_stream),
+            None => poll_stream(cx),
+        };
+        let end = match &mut this.expiry {
             Err(status) => Err(status.clone()),
             // The timer is checked before the stream: a stream that is always ready would otherwise never reach `expiry.poll`.
             Ok(expiry) => match expiry.check() {
                 Some(status) => Err(status),
                 None => match poll(cx) {
-                    Poll::Ready(Some(Ok(messages))) => return Poll::Ready(Some(Ok(messages))),
+                    Poll::Ready(Some(Ok(messages))) => {
+                        return Poll::Ready(Ok(Part::Messages(messages)));
+                    }
                     Poll::Ready(Some(Err(status))) => Err(status),
-                    Poll::Ready(None) => self.context.trailers(self.method),
+                    Poll::Ready(None) => this.context.trailers(this.method),
                     Poll::Pending => Err(ready!(expiry.poll(cx))),
                 },
             },
         };
-        Poll::Ready(match end {
-            Ok(trailers) => {
-                self.trailers = trailers;
-                None
-            }
-            Err(status) => Some(Err(self.context.fail(self.method, status))),
-        })
+        Poll::Ready(
+            end.map(Part::End)
+                .map_err(|status| this.context.fail(this.method, status)),
+        )
     }
 }
 
@@ -479,7 +473,9 @@ impl HandlerContext {
     /// Returns the status of a call whose handler has failed. The metadata that the handler has set is added to the status, because a
     /// failed call has only one block of metadata, the trailing one.
     fn fail(&self, method: &MethodDescriptor, status: Status) -> Status {
-        let mut status = mark_compared(status, method).of_handler();
+        let mut status = mark_compared(status, method)
+            .of_handler()
+            .in_method(method.path);
         let Some(context) = &self.0 else {
             return status;
         };
@@ -500,6 +496,21 @@ impl Drop for HandlerContext {
         if let Some(context) = &self.0 {
             context.end();
         }
+    }
+}
+
+/// Returns an empty charge for the decoded requests of a call. The layers have admitted the call, so it may use the reserve of its method.
+fn payer(state: &CallState, method: &MethodDescriptor) -> Option<Charge> {
+    let memory = state.arrival.as_ref()?.memory.as_ref()?;
+    Some(Charge::new(memory, method.priority == Priority::Critical))
+}
+
+/// Returns the rules by which the serde values of a request are read.
+#[inline]
+fn recipient(state: &CallState) -> Recipient {
+    match state.rare() {
+        Some(rare) if rare.tolerates_conflicts => Recipient::Program,
+        _ => Recipient::Handler,
     }
 }
 

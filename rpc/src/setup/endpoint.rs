@@ -1,106 +1,16 @@
-//! Creates the iroh endpoints of servers and clients.
+//! Creates the iroh endpoint of a client.
 
-use std::{
-    fmt,
-    future::pending,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::PathBuf,
-    sync::{Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use std::{future::pending, time::Duration};
 
-use iroh::{Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder};
+use iroh::{Endpoint, SecretKey};
 
-use super::key::load_or_create_key;
+pub(super) use crate::runner::{Identity, Lookups};
 use crate::{
-    platform::{IS_BROWSER, Instant, sleep, with_sockets},
-    status::{Result, Status},
-    transport::iroh::{EndpointHandle, NetworkConfig, Reach, explain_bind},
+    platform::{IS_BROWSER, Instant, sleep},
+    runner::{Sockets, bind},
+    status::Result,
+    transport::iroh::{EndpointHandle, NetworkConfig},
 };
-
-/// Source of the secret key.
-#[derive(Debug, Default)]
-pub(super) enum Identity {
-    #[default]
-    New,
-    File(PathBuf),
-    Key(Box<SecretKey>),
-}
-
-impl Identity {
-    pub(super) fn key(&self) -> Result<SecretKey> {
-        match self {
-            Self::New => Ok(crate::platform::key_file::generate()),
-            Self::File(path) => load_or_create_key(path),
-            Self::Key(key) => Ok(SecretKey::clone(key)),
-        }
-    }
-}
-
-/// Address lookups for an endpoint that does not exist yet.
-#[derive(Default)]
-pub(super) struct Lookups {
-    builders: Vec<Mutex<Option<AddLookup>>>,
-    /// Builders can be used once. A group that tries again gets the first error again.
-    added: OnceLock<Result<()>>,
-}
-
-type AddLookup = Box<dyn FnOnce(&Endpoint) -> Result<()> + Send>;
-
-impl Lookups {
-    pub(super) fn push<L: AddressLookupBuilder>(
-        &mut self,
-        create: impl FnOnce(EndpointId) -> Result<L> + Send + 'static,
-    ) {
-        let add = |endpoint: &Endpoint| {
-            let failed = |error: &dyn fmt::Display| {
-                Status::unavailable(format!("cannot start the address lookup: {error:#}"))
-            };
-            let lookup = create(endpoint.id())?.into_address_lookup(endpoint);
-            let all = endpoint.address_lookup().map_err(|it| failed(&it))?;
-            all.add(lookup.map_err(|it| failed(&it))?);
-            Ok(())
-        };
-        self.builders.push(Mutex::new(Some(Box::new(add))));
-    }
-
-    pub(super) const fn is_empty(&self) -> bool {
-        self.builders.is_empty()
-    }
-
-    pub(super) fn add_to(&self, endpoint: &Endpoint) -> Result<()> {
-        let builders = self.builders.iter();
-        let mut builders =
-            builders.filter_map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).take());
-        self.added
-            .get_or_init(|| builders.try_for_each(|add| add(endpoint)))
-            .clone()
-    }
-}
-
-impl fmt::Debug for Lookups {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} lookups", self.builders.len())
-    }
-}
-
-/// Local sockets of an endpoint.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Sockets {
-    /// This port on all addresses. Port 0 selects a free port.
-    Port(u16),
-    Address(SocketAddr),
-}
-
-impl Sockets {
-    /// Returns the port that belongs to a key: 16384 to 24575, below the ports that operating systems and Kubernetes assign.
-    ///
-    /// Tickets contain the port, so this function must never change.
-    pub(super) fn of(key: EndpointId) -> Self {
-        let [high, low, ..] = *key.as_bytes();
-        Self::Port(16384 + u16::from_be_bytes([high, low]) % 8192)
-    }
-}
 
 /// Binds the endpoint of a client, which is closed when it is no longer used.
 pub(super) async fn bind_client(
@@ -144,59 +54,3 @@ async fn after_outage(old: Endpoint, network: NetworkConfig) -> Endpoint {
 }
 
 const RELAY_INTERVAL: Duration = Duration::from_secs(3);
-
-async fn bind(key: SecretKey, network: &NetworkConfig, sockets: Sockets) -> Result<Endpoint> {
-    if IS_BROWSER && network.relays().is_empty() && network.reach != Some(Reach::Internet) {
-        return Err(Status::invalid_argument(
-            "a browser needs a relay; start the server with a `reach` that has relays, and use its new ticket",
-        ));
-    }
-    let (address, optional) = match sockets {
-        Sockets::Address(address) => (address, None),
-        Sockets::Port(port) => (
-            (Ipv4Addr::UNSPECIFIED, port).into(),
-            Some((Ipv6Addr::UNSPECIFIED, port).into()),
-        ),
-    };
-    network.check()?;
-    let builder = network.endpoint().secret_key(key);
-    let builder = if network.is_relay_only {
-        Ok(builder)
-    } else {
-        with_sockets(builder, address, optional)
-    };
-    let builder = builder
-        .map_err(|error| Status::invalid_argument(format!("cannot open {address}: {error}")))?;
-    builder.bind().await.map_err(|error| {
-        let why = explain_bind(&error, Some(address));
-        Status::unavailable(format!("cannot open a UDP socket for iroh: {why}"))
-            .with_explained_source(error)
-    })
-}
-
-/// Binds like [`bind`], and retries for half a second. iroh releases the port of a closed endpoint in the background.
-pub(super) async fn bind_when_free(
-    key: &SecretKey,
-    network: &NetworkConfig,
-    sockets: Sockets,
-) -> Result<Endpoint> {
-    for pause_ms in [20, 100, 400] {
-        if let Ok(endpoint) = bind(key.clone(), network, sockets).await {
-            return Ok(endpoint);
-        }
-        sleep(Duration::from_millis(pause_ms)).await;
-    }
-    bind(key.clone(), network, sockets).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_port_of_a_key_does_not_change() {
-        // The public key begins with 0x3b6a.
-        let key = SecretKey::from_bytes(&[0; 32]).public();
-        assert!(matches!(Sockets::of(key), Sockets::Port(23402)));
-    }
-}

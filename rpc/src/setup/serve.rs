@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "grpc")]
 use tokio_util::sync::CancellationToken;
 
-#[cfg(feature = "grpc")]
-use super::over_grpc::OverGrpc;
 use super::serving::Serving;
 #[cfg(feature = "iroh")]
-use super::{endpoint::Identity, over_iroh::OverIroh};
+use crate::runner::Identity;
+#[cfg(feature = "grpc")]
+use crate::runner::Mode;
 #[cfg(feature = "grpc")]
 use crate::transport::grpc::{GrpcServer, byte_stream};
 #[cfg(feature = "iroh")]
@@ -20,17 +21,14 @@ use crate::transport::iroh::{
     Endpoint, IrohServer, NetworkConfig, Reach, SecretKey, address_lookup::AddressLookupBuilder,
 };
 use crate::{
-    call::GRACE,
     dispatch::BoxFuture,
     middleware::Authorizer,
     peers::Session,
-    runner::{Migration, Mode, ServiceRunner},
+    platform::Signals,
+    runner::{Migration, ServerPlan},
     server::Router,
-    status::{Result, Status},
-};
-use crate::{
-    platform::{Signals, spawn},
     size_limits::SizeLimits,
+    status::Result,
 };
 
 /// Serves a generated server or a [`Router`] over iroh, over gRPC, [within the machine](crate::guide::local), or on several of these.
@@ -38,7 +36,7 @@ use crate::{
 /// Awaiting the result prints the ticket to standard output, and serves until Ctrl-C or SIGTERM. Calls in flight then have five seconds to
 /// complete; a second signal ends the wait. [`Serve::spawn`] serves in the background instead, without the ticket and without signals.
 ///
-/// Every client that has the ticket can call. Add [`Authorize`](crate::middleware::Authorize) to the router to restrict the callers.
+/// Only clients that have the ticket can call over iroh. If the server has a [rule](crate::guide::middleware), the rule decides instead.
 ///
 /// The server also offers [reflection](Router::reflection), so that `blixard list` and `blixard call` work with its ticket. The layers of the
 /// router apply to reflection too. A router with a [`fallback`](Router::fallback) leaves reflection to the fallback.
@@ -67,16 +65,9 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub fn serve(services: impl Into<Router>) -> Serve {
+    crate::oneway::notice_thread();
     Serve {
-        router: services.into(),
-        grace: GRACE,
-        has_reflection: true,
-        has_iroh: cfg!(feature = "iroh"),
-        migration: None,
-        #[cfg(feature = "iroh")]
-        iroh: OverIroh::new(),
-        #[cfg(feature = "grpc")]
-        grpc: OverGrpc::new(),
+        plan: ServerPlan::new(services.into()),
     }
 }
 
@@ -86,15 +77,7 @@ pub fn serve(services: impl Into<Router>) -> Serve {
 /// [`ReflectionClient`](crate::reflection::ReflectionClient), where a program would use its generated client.
 #[must_use = "nothing is served until this value is awaited or spawned"]
 pub struct Serve {
-    router: Router,
-    grace: Duration,
-    has_reflection: bool,
-    has_iroh: bool,
-    migration: Option<Migration>,
-    #[cfg(feature = "iroh")]
-    iroh: OverIroh,
-    #[cfg(feature = "grpc")]
-    grpc: OverGrpc,
+    plan: ServerPlan,
 }
 
 impl Serve {
@@ -112,7 +95,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.plan.grace = Some(grace);
         self
     }
 
@@ -132,7 +115,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn max_silence(mut self, limit: Duration) -> Self {
-        self.router = self.router.max_silence(limit);
+        self.plan.max_silence = Some(limit);
         self
     }
 
@@ -157,7 +140,25 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn limits(mut self, sizes: SizeLimits) -> Self {
-        self.router = self.router.limits(sizes);
+        self.plan.router = self.plan.router.limits(sizes);
+        self
+    }
+
+    /// Sets the total memory that callers can make the server hold for their requests. See [`Router::max_inbound_bytes`].
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
+    /// # let router = blixard_rpc::Router::new();
+    /// let server = serve(router).max_inbound_bytes(200 << 20).bind("127.0.0.1:0").spawn().await?;
+    /// let channel = connect(server.ticket()).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
+    pub fn max_inbound_bytes(mut self, max: usize) -> Self {
+        self.plan.max_inbound_bytes = Some(max);
         self
     }
 
@@ -175,15 +176,17 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn tolerate_schema_conflicts(mut self) -> Self {
-        self.router = self.router.tolerate_schema_conflicts();
+        self.plan.router = self.plan.router.tolerate_schema_conflicts();
         self
     }
 
     /// Runs `hook` for each new connection over iroh or gRPC, before the connection is listed or served.
+    /// The hook is a [rule](crate::guide::middleware): it decides who may call, and the server asks for no ticket.
+    ///
     /// The hook can fill the session. Its error answers the client's calls, with the same codes as an error
     /// of [`on_connect`](super::Connecting::on_connect).
     ///
-    /// If the hook panics or takes more than [4 seconds](crate::peers::ADMISSION_TIMEOUT), this connection
+    /// If the hook panics or takes more than 4 seconds, this connection
     /// is refused with `UNAVAILABLE`. The hook cannot call the client. It does not see the calls of the
     /// server to itself, or other protocols on its endpoint. Several hooks run in order. The
     /// [guide](crate::guide::fleets) has an example.
@@ -194,17 +197,22 @@ impl Serve {
     /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
     /// # let router = blixard_rpc::Router::new();
-    /// use blixard_rpc::peers::{PeerEvent, Session};
+    /// use blixard_rpc::{Peer, Status, peers::{PeerEvent, Session}, transport::iroh::SecretKey};
     ///
     /// struct Tenant(&'static str);
     ///
-    /// let server = serve(router).admit(async |session: Session| {
-    ///     session.set(Tenant("blue")); // or return an error to refuse `session.peer()`
+    /// let key = SecretKey::generate();
+    /// let customer = Peer::from(key.public());
+    /// let server = serve(router).admit(async move |session: Session| {
+    ///     if *session.peer() != customer {
+    ///         return Err(Status::permission_denied("this key has no tenant"));
+    ///     }
+    ///     session.set(Tenant("blue"));
     ///     Ok(())
     /// });
     /// let server = server.bind("127.0.0.1:0").spawn().await?;
     ///
-    /// let channel = connect(server.ticket()).await?;
+    /// let channel = connect(server.ticket()).key(key).await?;
     /// # ReflectionClient::new(channel.clone()).services().await?;
     /// let Some(PeerEvent::Connected(session)) = server.peers().events().next().await else { panic!() };
     /// assert_eq!(session.get::<Tenant>().unwrap().0, "blue");
@@ -217,7 +225,26 @@ impl Serve {
     where
         F: Future<Output = Result<()>> + Send,
     {
-        self.router.add_admission(hook);
+        self.plan.router.add_admission(hook);
+        self
+    }
+
+    /// Admits every caller that can reach the server, also without the ticket. See [`Router::allow_everyone`].
+    ///
+    /// # Examples
+    /// ```
+    /// # #[cfg(not(feature = "iroh"))] fn main() {}
+    /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient, transport::iroh::IrohPeer};
+    /// # let router = blixard_rpc::Router::new();
+    /// let server = serve(router).allow_everyone().bind("127.0.0.1:0").spawn().await?;
+    /// let key_and_address = IrohPeer::from(server.endpoint().addr());
+    /// let channel = connect(key_and_address.ticket()).await?;
+    /// assert!(ReflectionClient::new(channel).services().await.is_ok());
+    /// # Ok(()) }
+    /// ```
+    pub fn allow_everyone(mut self) -> Self {
+        self.plan.router = self.plan.router.allow_everyone();
         self
     }
 
@@ -241,11 +268,11 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn inspect(mut self, rule: impl Authorizer) -> Self {
-        self.router = self.router.inspect(rule);
+        self.plan.router = self.plan.router.inspect(rule);
         self
     }
 
-    /// Adds no reflection. Tools then need the `.proto` files of the services. Clients over iroh still learn the names of the services.
+    /// Adds no reflection. Tools then need the `.proto` files of the services. Admitted clients over iroh still learn the names of the services.
     ///
     /// # Examples
     /// ```
@@ -260,13 +287,15 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn without_reflection(mut self) -> Self {
-        self.has_reflection = false;
+        self.plan.reflection = Some(false);
         self
     }
 
-    /// Also serves gRPC, without TLS, on a TCP address such as `"127.0.0.1:50051"`.
+    /// Serves gRPC, without TLS, on a TCP address such as `"127.0.0.1:50051"`.
     ///
-    /// Neither this address nor TLS restricts iroh, which listens on all addresses by default. See [`without_iroh`](Self::without_iroh).
+    /// The server then serves iroh only if it also has a [`migration`](Self::migration) or a setting of iroh, such as `bind`, `key_file` or
+    /// `reach`. An address beyond loopback needs TLS or [`plaintext`](Self::plaintext), and a rule or
+    /// [`allow_everyone`](Self::allow_everyone).
     ///
     /// # Examples
     /// ```
@@ -274,7 +303,7 @@ impl Serve {
     /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use blixard_rpc::{connect, serve, reflection::ReflectionClient};
     /// # let router = blixard_rpc::Router::new();
-    /// let server = serve(router).grpc("127.0.0.1:0").bind("127.0.0.1:0").spawn().await?;
+    /// let server = serve(router).grpc("127.0.0.1:0").spawn().await?;
     /// let channel = connect(server.grpc_url().unwrap()).await?;
     /// assert!(ReflectionClient::new(channel).services().await.is_ok());
     /// # Ok(()) }
@@ -282,13 +311,19 @@ impl Serve {
     #[cfg(feature = "grpc")]
     pub fn grpc(mut self, address: impl fmt::Display) -> Self {
         // A second address replaces the first together with its settings.
-        if self.grpc.address.replace(address.to_string()).is_some() {
-            self.grpc.server = Box::new(GrpcServer::new);
+        if self
+            .plan
+            .grpc
+            .address
+            .replace(address.to_string())
+            .is_some()
+        {
+            self.plan.grpc.server = Box::new(GrpcServer::new);
         }
         self
     }
 
-    /// Also serves gRPC on a TCP address. `server` creates the server, and can set TLS, gRPC-Web and limits.
+    /// Like [`grpc`](Self::grpc), but `server` creates the server, and can set TLS, gRPC-Web and limits.
     ///
     /// # Examples
     /// ```
@@ -299,7 +334,7 @@ impl Serve {
     ///
     /// let config = GrpcConfig { max_connections: 100, ..GrpcConfig::default() };
     /// let limited = move |router| GrpcServer::with_config(router, config);
-    /// let server = serve(router).grpc_with("127.0.0.1:0", limited).without_iroh().spawn().await?;
+    /// let server = serve(router).grpc_with("127.0.0.1:0", limited).spawn().await?;
     /// assert!(server.grpc_addr().is_some());
     /// # Ok(()) }
     /// ```
@@ -312,7 +347,24 @@ impl Serve {
         self.grpc(address).grpc_server(server)
     }
 
-    /// Serves only gRPC, and opens no UDP socket. The settings of iroh are ignored, and the
+    /// Serves gRPC beyond loopback without TLS. Use it only if the network is trusted, or if a proxy or a mesh encrypts the connections.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
+    /// # use blixard_rpc::serve;
+    /// # let router = blixard_rpc::Router::new();
+    /// // A proxy in front of this server encrypts, and checks the callers.
+    /// serve(router).grpc("0.0.0.0:50051").plaintext().allow_everyone().await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "grpc")]
+    pub fn plaintext(mut self) -> Self {
+        self.plan.grpc.is_plaintext = true;
+        self
+    }
+
+    /// Serves only gRPC, and opens no UDP socket, even if the server has settings of iroh or a migration. The
     /// [ticket](Serving::ticket) is the URL of the server.
     ///
     /// # Examples
@@ -326,7 +378,7 @@ impl Serve {
     /// ```
     #[cfg(feature = "grpc")]
     pub fn without_iroh(mut self) -> Self {
-        self.has_iroh = false;
+        self.plan.mode = Some(Mode::Grpc);
         self
     }
 
@@ -350,7 +402,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn migration(mut self, migration: Migration) -> Self {
-        self.migration = Some(migration);
+        self.plan.migration = Some(migration);
         self
     }
 
@@ -358,7 +410,8 @@ impl Serve {
     /// If no relay can be used, the server warns, serves its direct addresses, and keeps trying.
     ///
     /// # Errors
-    /// Fails if the key file cannot be used, if an address is malformed or in use, or if the settings leave a service without a transport.
+    /// Fails if the key file cannot be used, if an address is malformed or in use, if the settings leave a service without a transport, or
+    /// if gRPC would listen beyond loopback without the settings that this needs.
     ///
     /// # Examples
     /// ```
@@ -381,119 +434,28 @@ impl Serve {
         Box::pin(self.start())
     }
 
-    async fn start(mut self) -> Result<Serving> {
-        if self.has_reflection && !self.router.has_fallback() && !self.router.has_reflection() {
-            self.router = self.router.partial_reflection();
-        }
-
-        self.router.identity = Some(Default::default());
-        #[cfg(feature = "iroh")]
-        if let Some(network) = &self.iroh.network {
-            self.router.max_silence = self.router.max_silence.or_else(|| network.max_silence());
-        }
-        // A program that names only local transports must not appear on the network, whichever crate has enabled the feature `iroh`.
-        #[cfg(all(feature = "iroh", feature = "grpc"))]
-        if self.grpc.has_local() && self.grpc.address.is_none() && !self.iroh.is_configured() {
-            self.has_iroh = false;
-        }
-        let (mode, stop) = (self.mode()?, CancellationToken::new());
-        let mut runner = ServiceRunner::new(self.router, mode)
-            .migration(self.migration.clone().unwrap_or_default());
-        runner.gates.is_enforced = self.migration.is_some();
-        runner.gates.check()?;
+    async fn start(self) -> Result<Serving> {
         #[cfg(feature = "grpc")]
-        let (local_target, starting);
-        #[cfg(feature = "grpc")]
-        {
-            let failed = CancellationToken::new();
-            starting = failed.clone().drop_guard();
-            (runner, local_target) = self
-                .grpc
-                .add_to(runner, self.has_iroh, self.grace, &stop, failed)
-                .await?;
-        }
-        #[cfg(all(feature = "iroh", feature = "grpc"))]
-        let is_open_to_all = self.has_iroh && self.iroh.is_on_all_addresses();
-        #[cfg(feature = "iroh")]
-        let mut opened = None;
-        #[cfg(feature = "iroh")]
-        if self.has_iroh {
-            (runner, opened) = self
-                .iroh
-                .add_to(runner)
-                .await
-                .map(|(runner, it)| (runner, Some(it)))?;
-        }
+        let starting = self
+            .plan
+            .grpc
+            .stdio
+            .clone()
+            .map(CancellationToken::drop_guard);
+        let runner = self.plan.bind().await.map_err(|error| error.status)?;
         let running = runner.start()?;
-        #[cfg(feature = "grpc")]
-        if running.grpc_addr().is_none() && running.grpc.as_ref().is_some_and(|it| it.1) {
-            running.shutdown(Duration::ZERO).await;
-            return Err(Status::invalid_argument(
-                "local sockets and byte streams have no TLS; remove it, or add a TCP address with `.grpc(..)`",
-            ));
+        #[cfg(feature = "iroh")]
+        if let Some(iroh) = &running.iroh {
+            // The servers already run, so they must stop if the caller gives up while the relays are joined.
+            let joining = running.stop.clone().drop_guard();
+            iroh.join_relays().await;
+            joining.disarm();
         }
         #[cfg(feature = "grpc")]
-        let tcp = running
-            .grpc_addr()
-            .inspect(|tcp| tracing::info!(?tcp, "serving gRPC"))
-            .zip(running.grpc.as_ref().map(|it| it.1));
-        #[cfg(all(feature = "iroh", feature = "grpc"))]
-        if let Some(reason) = tcp.filter(|_| is_open_to_all).and_then(iroh_warning) {
-            crate::text::warn(&reason);
+        if let Some(starting) = starting {
+            starting.disarm();
         }
-        #[cfg(feature = "iroh")]
-        let dialler = opened.as_ref().map(|it| it.dialler.clone());
-        #[cfg(feature = "iroh")]
-        let opened = opened.zip(running.iroh.as_ref().map(|it| it.server().clone()));
-        let (gates, stopped, grace) = (
-            running.gates.clone(),
-            stop.clone().cancelled_owned(),
-            self.grace,
-        );
-        let task = spawn(async move {
-            stopped.await;
-            tracing::info!(?grace, "shutting down; waiting for calls in flight");
-            running.shutdown(grace).await;
-            // The dialler has kept the endpoint open, also after the program has dropped its handle of the server.
-            #[cfg(feature = "iroh")]
-            drop(dialler);
-        });
-        // The servers already run, so they must stop if the caller gives up while the relays are joined.
-        let guard = stop.clone().drop_guard();
-        #[cfg(feature = "iroh")]
-        let local = match opened {
-            Some((it, server)) => Some(it.ready(&gates.router, &server, &stop).await),
-            None => None,
-        };
-        guard.disarm();
-        #[cfg(feature = "grpc")]
-        starting.disarm();
-        Ok(Serving {
-            #[cfg(feature = "iroh")]
-            local,
-            #[cfg(feature = "grpc")]
-            tcp,
-            #[cfg(feature = "grpc")]
-            local_target,
-            gates,
-            stop,
-            task,
-        })
-    }
-
-    fn mode(&self) -> Result<Mode> {
-        #[cfg(feature = "grpc")]
-        let has_grpc = self.grpc.address.is_some() || self.grpc.has_local();
-        #[cfg(not(feature = "grpc"))]
-        let has_grpc = false;
-        match (self.has_iroh, has_grpc) {
-            (true, true) => Ok(Mode::Dual),
-            (true, false) => Ok(Mode::Iroh),
-            (false, true) => Ok(Mode::Grpc),
-            (false, false) => Err(Status::invalid_argument(
-                "a server without iroh needs an address for gRPC: add `.grpc(\"127.0.0.1:50051\")`",
-            )),
-        }
+        Ok(Serving::new(running))
     }
 }
 
@@ -522,7 +484,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn local(mut self, name: impl Into<std::path::PathBuf>) -> Self {
-        self.grpc.sockets.push((name.into(), false));
+        self.plan.grpc.sockets.push((name.into(), false));
         self
     }
 
@@ -545,13 +507,15 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn local_for_all_users(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.grpc.sockets.push((path.into(), true));
+        self.plan.grpc.sockets.push((path.into(), true));
         self
     }
 
     /// Serves the program that has started this process with [`child`](super::Connecting::child), on standard input and output. The
     /// server shuts down when that connection ends. If the process still runs five seconds after the [`grace`](Self::grace)
     /// period, it exits with status 1. A program that must outlive its client uses [`stream`](Self::stream) instead.
+    ///
+    /// The process ignores Ctrl-C, which a terminal also sends to its parent. SIGTERM still stops the server.
     ///
     /// On Unix, whatever the process prints from then on goes to standard error. On Windows, it must not print to standard output.
     ///
@@ -564,7 +528,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn stdio(mut self) -> Self {
-        self.grpc.has_stdio = true;
+        self.plan.grpc.stdio = Some(CancellationToken::new());
         self
     }
 
@@ -586,7 +550,7 @@ impl Serve {
         mut self,
         io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static,
     ) -> Self {
-        self.grpc.streams.push(byte_stream(io));
+        self.plan.grpc.streams.push(byte_stream(io));
         self
     }
 
@@ -611,7 +575,7 @@ impl Serve {
         mut self,
         server: impl FnOnce(Router) -> GrpcServer + Send + 'static,
     ) -> Self {
-        self.grpc.server = Box::new(server);
+        self.plan.grpc.server = Box::new(server);
         self
     }
 }
@@ -634,7 +598,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn key_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.iroh.identity = Identity::File(path.into());
+        self.plan.iroh.identity = Identity::File(path.into());
         self
     }
 
@@ -653,7 +617,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn key(mut self, key: SecretKey) -> Self {
-        self.iroh.identity = Identity::Key(Box::new(key));
+        self.plan.iroh.identity = Identity::Key(Box::new(key));
         self
     }
 
@@ -672,7 +636,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn bind(mut self, address: impl fmt::Display) -> Self {
-        self.iroh.address = Some(address.to_string());
+        self.plan.iroh.address = Some(address.to_string());
         self
     }
 
@@ -688,7 +652,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn reach(mut self, reach: Reach) -> Self {
-        self.iroh.reach = Some(reach);
+        self.plan.iroh.reach = Some(reach);
         self
     }
 
@@ -708,7 +672,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn network(mut self, network: NetworkConfig) -> Self {
-        self.iroh.network = Some(network);
+        self.plan.iroh.network = Some(network);
         self
     }
 
@@ -721,7 +685,7 @@ impl Serve {
     /// # let router = blixard_rpc::Router::new();
     /// use blixard_rpc::transport::iroh::address_lookup::MemoryLookup;
     ///
-    /// # let other = serve(router.clone()).bind("127.0.0.1:0").spawn().await?;
+    /// # let other = serve(router.clone()).allow_everyone().bind("127.0.0.1:0").spawn().await?;
     /// let lookup = MemoryLookup::from_endpoint_info([other.endpoint().addr()]);
     /// let server = serve(router).address_lookup(lookup).bind("127.0.0.1:0").spawn().await?;
     /// let channel = server.connect(other.id()).await?; // the key is enough
@@ -729,27 +693,28 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn address_lookup(mut self, lookup: impl AddressLookupBuilder) -> Self {
-        self.iroh.lookups.push(|_| Ok(lookup));
+        self.plan.iroh.lookups.push(|_| Ok(lookup));
         self
     }
 
     /// Announces the key, the addresses and the names of the services to every host of the local
-    /// network. See [`discovery`](crate::discovery). All of these hosts can then call, unless a layer
-    /// restricts the callers.
+    /// network. See [`discovery`](crate::discovery). The secret of the ticket is not announced, so a client that has only
+    /// the key needs a rule that permits it, or [`allow_everyone`](Self::allow_everyone).
     ///
     /// # Examples
     /// ```no_run
     /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use blixard_rpc::{connect, serve};
     /// # let router = blixard_rpc::Router::new();
-    /// let server = serve(router).announce().spawn().await?;
+    /// let server = serve(router).announce().allow_everyone().spawn().await?;
     /// let channel = connect(server.id()).local_network().await?; // on any host of the network
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "mdns")]
     pub fn announce(mut self) -> Self {
-        let router = self.router.clone();
-        self.iroh
+        let router = self.plan.router.clone();
+        self.plan
+            .iroh
             .lookups
             .push(move |key| crate::discovery::Lookup::new(key, Some(&router)));
         self
@@ -771,7 +736,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn iroh_with(mut self, server: impl FnOnce(Router) -> IrohServer + Send + 'static) -> Self {
-        self.iroh.server = Some(Box::new(server));
+        self.plan.iroh.server = Some(Box::new(server));
         self
     }
 
@@ -793,25 +758,9 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn endpoint(mut self, endpoint: Endpoint) -> Self {
-        self.iroh.endpoint = Some(endpoint);
+        self.plan.iroh.endpoint = Some(endpoint);
         self
     }
-}
-
-/// Returns a warning if the settings of gRPC suggest that the program wants to restrict its callers.
-#[cfg(all(feature = "iroh", feature = "grpc"))]
-fn iroh_warning((address, has_tls): (std::net::SocketAddr, bool)) -> Option<String> {
-    let restriction = if address.ip().is_loopback() {
-        "listens only on loopback"
-    } else if has_tls {
-        "uses TLS"
-    } else {
-        return None;
-    };
-    Some(format!(
-        "gRPC {restriction}, but iroh serves the same services on all addresses, without \
-         certificates; add `.without_iroh()` to turn it off, or `.bind(..)` to choose its address"
-    ))
 }
 
 impl IntoFuture for Serve {
@@ -821,12 +770,12 @@ impl IntoFuture for Serve {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             #[cfg(feature = "grpc")]
-            let has_stdio = self.grpc.has_stdio;
+            let has_stdio = self.plan.grpc.stdio.is_some();
             #[cfg(not(feature = "grpc"))]
             let has_stdio = false;
             let server = self.spawn().await?;
             // Dropping this future stops the server.
-            let _stop = server.stop.clone().drop_guard();
+            let _stop = server.running.stop.clone().drop_guard();
             #[cfg(feature = "testing")]
             if crate::platform::simulated::Process::current().is_some() {
                 // A simulated host has no signals and no standard output.
@@ -848,9 +797,9 @@ impl IntoFuture for Serve {
 impl fmt::Debug for Serve {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("Serve");
-        fields.field("router", &self.router);
+        fields.field("router", &self.plan.router);
         #[cfg(feature = "iroh")]
-        fields.field("reach", &self.iroh.reach);
+        fields.field("reach", &self.plan.iroh.reach);
         fields.finish_non_exhaustive()
     }
 }

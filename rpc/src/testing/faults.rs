@@ -12,14 +12,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-
+use crate::call::{Amount, Part};
 use crate::platform::sleep;
+use fastrand::Rng;
+
 use crate::{
     call::{Body, BodyStream, Request, Response},
     dispatch::{Dispatch, Layer},
-    metadata::Metadata,
-    platform::SplitMix64,
     status::{Result, Status},
 };
 
@@ -163,7 +162,7 @@ impl Faults {
         }
         // All numbers are generated for each call, so that one setting does not influence the faults of another.
         let mut random = generator(self.seed, call);
-        let [delay, refused, lost, cut, after] = std::array::from_fn(|_| random.next_u64());
+        let [delay, refused, lost, cut, after] = std::array::from_fn(|_| random.u64(..));
         CallFaults {
             delay: self.delay.as_ref().map(|range| {
                 let width = range.end().saturating_sub(*range.start());
@@ -278,31 +277,25 @@ struct CutStream {
 }
 
 impl BodyStream for CutStream {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(mut self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         let this = &mut *self;
         if this.left > 0 && !this.is_cut.load(Ordering::Relaxed) {
-            let polled = this.body.poll_next(cx);
+            let polled = this.body.poll_part(cx, Amount::One);
             // The other direction may have been cut while the body was polled.
             if !this.is_cut.load(Ordering::Relaxed) {
-                this.left -= u64::from(matches!(polled, Poll::Ready(Some(Ok(_)))));
+                this.left -= u64::from(matches!(polled, Poll::Ready(Ok(Part::Messages(_)))));
                 return polled;
             }
         }
         this.is_cut.store(true, Ordering::Relaxed);
         Faults::count(&this.counters.cut);
-        // Dropping the body informs its writer, as when a connection is lost.
-        this.body = Body::empty();
-        Poll::Ready(Some(Err(this.status.clone())))
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
+        Poll::Ready(Err(this.status.clone()))
     }
 }
 
 /// Returns the random numbers of one call, which depend only on `seed` and `call`.
-fn generator(seed: u64, call: u64) -> SplitMix64 {
+fn generator(seed: u64, call: u64) -> Rng {
     // The first output is used as a seed again, so that the sequences of consecutive calls are unrelated.
-    let mut calls = SplitMix64::new(seed ^ call.wrapping_mul(0xD1B5_4A32_D192_ED03));
-    SplitMix64::new(calls.next_u64())
+    let mut calls = Rng::with_seed(seed ^ call.wrapping_mul(0xD1B5_4A32_D192_ED03));
+    Rng::with_seed(calls.u64(..))
 }

@@ -1,11 +1,15 @@
 //! Text for logs and errors.
 
+mod error_log;
 mod explain;
+mod log_limiter;
 mod one_line;
 mod secrets;
 
+pub(crate) use error_log::log_error;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use explain::not_bound;
 pub(crate) use explain::{no_answer, warn};
+pub use log_limiter::LogLimiter;
 pub use one_line::OneLine;
 pub use secrets::without_secrets;

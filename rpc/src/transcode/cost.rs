@@ -1,28 +1,46 @@
 //! [`Cost`]: estimates the memory and the depth of a conversion before it begins. Four bytes of input can take hundreds of bytes of memory.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, mem};
 
 use bytes::Bytes;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
 
 use crate::{
-    method::{MAX_DEPTH, MAX_MEMORY_BYTES},
+    proto::{MAX_DEPTH, memory_limit_bytes},
     status::{Result, Status},
 };
 
-#[derive(Default)]
 pub(super) struct Cost {
+    limit_bytes: usize,
     memory_bytes: usize,
     depth: u32,
 }
 
 impl Cost {
-    pub(super) fn check_json(json: &[u8], message: &MessageDescriptor) -> Result<()> {
-        let mut cost = Self::default();
+    const fn new(limit_bytes: usize) -> Self {
+        Self {
+            limit_bytes,
+            memory_bytes: 0,
+            depth: 0,
+        }
+    }
+
+    /// Returns the cost of a conversion to JSON, given the setting for decoded messages.
+    pub(super) fn of_writing(setting: Option<usize>) -> Self {
+        Self::new(setting.unwrap_or(0).max(MIN_WRITING_BYTES))
+    }
+
+    /// Checks the conversion from JSON. It encodes each value at once, and keeps only the entries of the open objects apart.
+    pub(super) fn check_json(
+        json: &[u8],
+        message: &MessageDescriptor,
+        setting: Option<usize>,
+    ) -> Result<()> {
+        let mut cost = Self::new(memory_limit_bytes(setting, json.len()));
         let (mut bytes, mut is_string, mut commas) = (json.iter(), false, 0_usize);
-        // Each open bracket, with the depth outside of it.
-        let (mut open, mut depth) = (Vec::new(), 0);
+        // Each open bracket, with the depth and the number of entries outside of it.
+        let (mut open, mut depth, mut entries) = (Vec::<(u8, u32, usize)>::new(), 0, 0);
         while let Some(byte) = bytes.next() {
             match byte {
                 b'"' => is_string = !is_string,
@@ -31,14 +49,22 @@ impl Cost {
                 _ if is_string => {}
                 b'{' | b'[' => {
                     // As in protobuf, a repeated field is no level of its own.
-                    let is_field = matches!((open.last(), byte), (Some((b'{', _)), b'['));
-                    open.push((*byte, depth));
+                    let is_field = matches!((open.last(), byte), (Some((b'{', ..)), b'['));
+                    open.push((*byte, depth, mem::take(&mut entries)));
                     depth += u32::from(!is_field);
-                    cost.add(MESSAGE_BYTES, depth);
+                    cost.add(ENCODED_BYTES, depth);
                     cost.check()?;
                 }
-                b'}' | b']' => (_, depth) = open.pop().unwrap_or_default(),
-                b',' => cost.add(VALUE_BYTES, depth),
+                b'}' | b']' => {
+                    cost.check()?;
+                    cost.memory_bytes -= entries * ENTRY_BYTES;
+                    (_, depth, entries) = open.pop().unwrap_or_default();
+                }
+                b':' => {
+                    entries += 1;
+                    cost.add(ENTRY_BYTES, depth);
+                }
+                b',' => cost.add(ENCODED_BYTES, depth),
                 _ => {}
             }
         }
@@ -157,11 +183,12 @@ impl Cost {
     }
 
     fn check(&self) -> Result<()> {
-        if self.depth <= MAX_DEPTH && self.memory_bytes <= MAX_MEMORY_BYTES {
+        let limit_bytes = self.limit_bytes;
+        if self.depth <= MAX_DEPTH && self.memory_bytes <= limit_bytes {
             return Ok(());
         }
         Err(Status::resource_exhausted(format!(
-            "as JSON, the message needs more than {MAX_DEPTH} levels (MAX_DEPTH) or {MAX_MEMORY_BYTES} bytes of memory (MAX_MEMORY_BYTES); \
+            "as JSON, the message needs more than {MAX_DEPTH} levels (MAX_DEPTH) or {limit_bytes} bytes of memory (`max_decoded_bytes`); \
              split the message, or use protobuf"
         )))
     }
@@ -198,3 +225,12 @@ const VALUE_BYTES: usize = size_of::<Value>();
 
 /// The fields of a message are in a B-tree, whose smallest node has room for 11 values.
 const MESSAGE_BYTES: usize = 12 * VALUE_BYTES;
+
+/// Memory of the encoding of a short value, which the enclosing message copies.
+const ENCODED_BYTES: usize = 24;
+
+/// Memory of an entry while its object is read.
+const ENTRY_BYTES: usize = 160;
+
+/// Lowest limit for a conversion to JSON. That conversion takes far more memory than the typed value, which is often a server's own.
+const MIN_WRITING_BYTES: usize = 384 << 20;

@@ -19,7 +19,7 @@ use prost_types::{
 
 use super::linkable::{has_deep_option, has_similar_fields, separate_json_names};
 use crate::{
-    method::MAX_DEPTH,
+    proto::MAX_DEPTH,
     status::{Result, Status},
 };
 

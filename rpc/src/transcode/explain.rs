@@ -1,6 +1,6 @@
 //! Explains why JSON does not match a message: the field, the mistake, and the allowed values.
 
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::{EnumDescriptor, Kind, MessageDescriptor};
 use serde_path_to_error::{Path, Segment};
 
 /// Returns the explanation of an error at `path` below `root`.
@@ -31,6 +31,41 @@ pub(super) fn mismatch(root: &MessageDescriptor, path: &Path, error: &serde_json
             )
         }
         None => format!("{place}: {}", shortened(mistake)),
+    }
+}
+
+/// Describes a name that is none of the `known` fields.
+pub(super) fn unknown_field(name: &str, known: impl IntoIterator<Item = String>) -> String {
+    unknown("field name", name, "", known)
+}
+
+/// Describes a name that is no value of an enum.
+pub(super) fn unknown_value(name: &str, of: &EnumDescriptor) -> String {
+    let known = of.values().map(|it| it.name().to_owned());
+    unknown("enum value", name, of.name(), known)
+}
+
+/// Names the nearest known name. Case, punctuation and a missing `prefix` make no difference.
+fn unknown(
+    what: &str,
+    name: &str,
+    prefix: &str,
+    known: impl IntoIterator<Item = String>,
+) -> String {
+    let letters = |text: &str| {
+        text.replace(|it: char| !it.is_alphanumeric(), "")
+            .to_lowercase()
+    };
+    let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
+    let (typed, prefix) = (letters(name), letters(prefix));
+    let distance = |known: &String| {
+        let known = letters(known);
+        let short = known.strip_prefix(&prefix).unwrap_or(&known);
+        strsim::osa_distance(&typed, &known).min(strsim::osa_distance(&typed, short))
+    };
+    match known.into_iter().min_by_key(distance) {
+        Some(nearest) => format!("unrecognized {what} '{name}' (the nearest is '{nearest}')"),
+        None => format!("unrecognized {what} '{name}'"),
     }
 }
 
@@ -142,6 +177,9 @@ fn shortened(text: &str) -> &str {
 
 /// Maximum number of fields or enum values in an error message.
 const MAX_NAMES: usize = 40;
+
+/// Maximum number of bytes of an unknown name that are compared and repeated.
+const MAX_NAME_BYTES: usize = 80;
 
 /// Maximum number of bytes of the input that an error message repeats.
 const MAX_ECHO_BYTES: usize = 256;

@@ -9,7 +9,7 @@ use prost_types::{
     UninterpretedOption,
 };
 
-use crate::method::MAX_DEPTH;
+use crate::proto::MAX_DEPTH;
 
 /// Replaces `import public` with direct imports. A pool follows only the beginning of a chain of them, takes exponential time for
 /// files that share them, and overflows its stack in a cycle.
@@ -90,7 +90,7 @@ macro_rules! any_deep {
     };
 }
 
-/// Returns whether an option that is still text may exceed [`MAX_DEPTH`]. A pool parses such options recursively, without a limit.
+/// Returns whether an option that is still text may exceed `MAX_DEPTH`. A pool parses such options recursively, without a limit.
 pub(super) fn has_deep_option(file: &FileDescriptorProto) -> bool {
     any_deep!([file], file.extension, file.service)
         || file.service.iter().any(|it| any_deep!(it.method))

@@ -16,8 +16,10 @@
 //! # Ok::<_, blixard_rpc::Status>(())
 //! ```
 
+mod caller;
 mod cbor;
 mod cost;
+mod dynamic;
 mod editions;
 mod explain;
 mod field;
@@ -28,6 +30,10 @@ mod scalar;
 mod transcoder;
 mod write;
 
+#[doc(hidden)]
+pub use caller::Caller;
+#[cfg(feature = "grpc-connect")]
+pub(crate) use caller::claim_in_advance;
 pub use editions::decode_file;
 pub use linkable::flatten_imports;
 pub use pool::{descriptors, find_method};

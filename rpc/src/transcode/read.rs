@@ -21,6 +21,8 @@ use serde_json::value::RawValue;
 
 use super::{
     cbor,
+    dynamic::Dynamic,
+    explain::{unknown_field, unknown_value},
     field::{Form, content_type, has_presence},
     scalar,
 };
@@ -44,11 +46,12 @@ impl<T> Reader<'_, T> {
         }
     }
 
-    fn unknown_field<E: Error>(&self, name: &str) -> Result<(), E> {
+    /// Fails for an unknown name, unless such names are ignored.
+    fn unknown<E: Error>(&self, explain: impl FnOnce() -> String) -> Result<(), E> {
         if self.ignores_unknown {
             return Ok(());
         }
-        Err(E::custom(format!("unrecognized field name '{name}'")))
+        Err(E::custom(explain()))
     }
 }
 
@@ -69,7 +72,9 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Kind> {
         let text = string.as_deref().unwrap_or_else(|| raw.get());
         match (scalar::encode(self.of, text, is_string), self.of) {
             (Some(encoded), _) => Ok(Some(encoded)),
-            (None, Kind::Enum(_)) if is_string && self.ignores_unknown => Ok(None),
+            (None, Kind::Enum(values)) if is_string => {
+                self.unknown(|| unknown_value(text, values)).map(|()| None)
+            }
             (None, Kind::Enum(_)) => {
                 Err(Error::custom(format!("unrecognized enum value '{text}'")))
             }
@@ -90,6 +95,9 @@ impl<'de> Reader<'_, MessageDescriptor> {
         if self.expands_cbor && cbor::is_cbor(self.of) {
             return cbor::read(json);
         }
+        if let Some(dynamic) = Dynamic::named(self.of.full_name()) {
+            return dynamic.deserialize(json);
+        }
         let decoded = match Form::of(self.of) {
             Form::Object | Form::Any => return json.deserialize_map(self),
             Form::Wrapper(field) => return self.with(&Field::of(field)).visit_some(json),
@@ -107,7 +115,8 @@ impl<'de> Reader<'_, MessageDescriptor> {
         let (mut fields, mut oneofs) = (BTreeMap::new(), Vec::new());
         while let Some(name) = object.next_key::<String>()? {
             let Some(field) = Field::named(self.of, &name) else {
-                self.unknown_field(&name)?;
+                let known = self.of.fields().map(|it| it.json_name().to_owned());
+                self.unknown(|| unknown_field(&name, known))?;
                 object.next_value::<IgnoredAny>()?;
                 continue;
             };
@@ -148,9 +157,9 @@ impl<'de> Reader<'_, MessageDescriptor> {
             let value = entries
                 .remove("value")
                 .ok_or_else(|| Error::missing_field("value"))?;
-            entries
-                .keys()
-                .try_for_each(|name| self.unknown_field(name))?;
+            for name in entries.keys() {
+                self.unknown(|| unknown_field(name, ["value".to_owned()]))?;
+            }
             self.with(&content).message(value)
         } else {
             self.with(&content)

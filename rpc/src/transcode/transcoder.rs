@@ -19,7 +19,7 @@ pub const MAX_JSON_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 /// Converts the messages of one type between protobuf and JSON.
 ///
 /// The input may come from untrusted peers. A conversion fails with `RESOURCE_EXHAUSTED` before it exceeds
-/// [`MAX_DEPTH`](crate::method::MAX_DEPTH) or [`MAX_MEMORY_BYTES`](crate::method::MAX_MEMORY_BYTES).
+/// 100 levels or its [limit for memory](Self::max_decoded_bytes).
 #[derive(Clone, Debug)]
 pub struct Transcoder {
     message: MessageDescriptor,
@@ -28,6 +28,7 @@ pub struct Transcoder {
     expands_cbor: bool,
     is_pretty: bool,
     max_message_bytes: usize,
+    max_decoded_bytes: Option<usize>,
 }
 
 impl Transcoder {
@@ -41,10 +42,11 @@ impl Transcoder {
             expands_cbor: false,
             is_pretty: false,
             max_message_bytes: MAX_MESSAGE_BYTES,
+            max_decoded_bytes: None,
         }
     }
 
-    /// Sets whether unknown fields and enum values in JSON are ignored. Servers ignore them to accept calls of newer clients.
+    /// Sets whether unknown fields and enum values in JSON are ignored. A misspelt name then becomes a default value.
     #[must_use]
     pub fn ignore_unknown(mut self, ignore: bool) -> Self {
         self.ignores_unknown = ignore;
@@ -82,12 +84,20 @@ impl Transcoder {
         self
     }
 
+    /// Sets the limit for the memory of a conversion. `None` selects the default of
+    /// [`SizeLimits::max_decoded_bytes`](crate::SizeLimits::max_decoded_bytes). A conversion to JSON may use at least 384 MiB.
+    #[must_use]
+    pub const fn max_decoded_bytes(mut self, max: Option<usize>) -> Self {
+        self.max_decoded_bytes = max;
+        self
+    }
+
     /// Encodes a message that is given as JSON.
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the path of the field and its allowed values, or `RESOURCE_EXHAUSTED` if the message is too large.
     pub fn to_protobuf(&self, json: &[u8]) -> Result<Bytes> {
-        Cost::check_json(json, &self.message)?;
+        Cost::check_json(json, &self.message, self.max_decoded_bytes)?;
         let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
         let tracked = serde_path_to_error::Deserializer::new(&mut reader, &mut track);
         let root = Reader {
@@ -121,7 +131,8 @@ impl Transcoder {
                 self.message.full_name()
             ))
         };
-        let message = Cost::default().decode(self.message.clone(), message, 1)?;
+        let message =
+            Cost::of_writing(self.max_decoded_bytes).decode(self.message.clone(), message, 1)?;
         let json = Json {
             of: &message,
             emits_defaults: self.emits_defaults,

@@ -5,7 +5,6 @@ use std::{
     fmt,
     future::{poll_fn, ready},
     mem,
-    panic::AssertUnwindSafe,
     pin::{Pin, pin},
     sync::{Arc, OnceLock},
     task::{Context, Poll},
@@ -13,20 +12,19 @@ use std::{
 
 use bytes::Bytes;
 
-use super::oneway::OnewayCalls;
+use crate::call::{Amount, Part};
+use crate::oneway::{Delivery, Permits, Sequencer};
 use crate::{call::check_metadata, connection::Destination};
 use crate::{
     call::{
-        Body, BodyStream, Codec, Delivery, Extensions, KeepsSending, Lender, Line, Loan, Peer,
-        Request, Response, lend,
+        Arrival, Body, BodyGuard, BodyStream, Codec, Peer, Request, Response, SharedBody, lend,
     },
     connection::{ChannelState, NetworkPath},
-    dispatch::{BoxFuture, Channel, Dispatch},
-    metadata::Metadata,
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
     method::{MethodDescriptor, Priority, ServiceDescriptor},
-    peers::{ConnectedPeers, Offer, Presence, Session},
+    peers::{ConnectedPeers, Offer, Presence, Revocable, Session},
     server::Router,
-    status::Result,
+    status::{Result, Status},
 };
 
 /// Transport within a process. Calls `inner`, typically a [`Router`](crate::Router), without a network.
@@ -56,40 +54,33 @@ use crate::{
 pub struct Memory<D> {
     inner: Arc<D>,
     codec: Codec,
-    way: Arc<AssertUnwindSafe<Way>>,
+    way: Arc<Way>,
     /// `None` in the channels of the sessions, which must not keep their own connection open.
-    connection: Option<Arc<AssertUnwindSafe<Connection>>>,
+    connection: Option<Arc<Connection>>,
 }
 
-/// One direction of a connection. `AssertUnwindSafe` preserves the auto traits of the release.
+/// One direction of a connection.
 struct Way {
-    oneway: Arc<OnewayCalls>,
-    lines: [OnceLock<Line>; Priority::ALL.len()],
+    oneway: Arc<Permits>,
+    sequencers: [OnceLock<Sequencer>; Priority::ALL.len()],
     session: Session,
     /// Contains `session`.
-    extensions: Extensions,
+    arrival: Arc<Arrival>,
+    /// The client, if it has joined a list. Its revocation ends the calls in both directions.
+    client: Option<Revocable>,
     destination: Destination,
 }
 
 impl Way {
     #[inline]
     fn receive(&self, request: &mut Request) {
-        if request.extensions.is_empty()
-            && matches!(
-                (&request.peer, self.session.peer()),
-                (Peer::Memory, Peer::Memory)
-            )
-        {
-            request.extensions = self.extensions.clone();
-        } else {
-            self.replace_caller(request);
+        if !matches!(
+            (&request.peer, self.session.peer()),
+            (Peer::Memory, Peer::Memory)
+        ) {
+            request.peer = self.session.peer().clone();
         }
-    }
-
-    #[cold]
-    fn replace_caller(&self, request: &mut Request) {
-        request.peer = self.session.peer().clone();
-        request.set_extension(self.session.clone());
+        request.arrive(Arc::clone(&self.arrival));
     }
 }
 
@@ -105,6 +96,7 @@ struct Connection {
 impl<D: Dispatch> Memory<D> {
     /// Creates a transport that calls `inner`. Messages are encoded in postcard if both sides have the same schema.
     pub fn new(inner: D) -> Self {
+        crate::oneway::notice_thread();
         Self::connect(
             Arc::new(inner),
             Codec::Postcard,
@@ -152,19 +144,30 @@ impl<D: Dispatch> Memory<D> {
         if let (Some(peers), Some(hub)) = (&connection.peers, &hub) {
             peers.set_limits(hub.size_limits());
         }
-        let roles = connection.peers.as_ref().and_then(|_| router?.roles(&peer));
-        let client = Presence::new(peer, "memory", roles, connection.peers.as_ref());
-        let mut this = Self::direction(inner, codec, &client);
+        let rights = router
+            .filter(|_| connection.peers.is_some())
+            .map(|router| router.rights(&peer));
+        let revocable = connection
+            .peers
+            .as_ref()
+            .map(|peers| peers.revocable(peer.clone()));
+        let client = Presence::new(
+            peer,
+            "memory",
+            rights.unwrap_or_default(),
+            connection.peers.as_ref(),
+        );
+        let mut this = Self::direction(inner, codec, &client, revocable.clone());
         let offer = connection.offered.clone().map(|router| {
             let peer = connection.server.clone().unwrap_or(Peer::Memory);
             let server = Presence::new(
                 peer.clone(),
                 "memory",
-                router.roles(&peer),
+                router.rights(&peer),
                 router.peers.as_ref(),
             );
             server.begin()(Some(this.clone().into_offer(router.clone())));
-            let reverse = Memory::direction(Arc::new(router), codec, &server);
+            let reverse = Memory::direction(Arc::new(router), codec, &server, revocable);
             reverse
                 .way
                 .destination
@@ -174,25 +177,34 @@ impl<D: Dispatch> Memory<D> {
         });
         client.begin()(offer);
         connection.sessions.push(client);
-        this.connection = Some(Arc::new(AssertUnwindSafe(connection)));
+        this.connection = Some(Arc::new(connection));
         this
     }
 
-    fn direction(inner: Arc<D>, codec: Codec, caller: &Presence) -> Self {
-        let mut way = Way {
-            oneway: OnewayCalls::new(Destination::default()),
-            lines: Default::default(),
+    fn direction(
+        inner: Arc<D>,
+        codec: Codec,
+        caller: &Presence,
+        client: Option<Revocable>,
+    ) -> Self {
+        let router = (&*inner as &dyn Any).downcast_ref::<Router>();
+        let way = Way {
+            oneway: Permits::new(Destination::default()),
+            sequencers: Default::default(),
+            client,
             session: caller.session.clone(),
-            extensions: Extensions::new(),
+            arrival: caller
+                .session
+                .arrival(router.map(Router::arrival).unwrap_or_default()),
             destination: Destination::default(),
         };
         way.destination
             .follow(&caller.session.lifecycle().destination);
-        way.extensions.insert(caller.session.clone());
+
         Self {
             inner,
             codec,
-            way: Arc::new(AssertUnwindSafe(way)),
+            way: Arc::new(way),
             connection: None,
         }
     }
@@ -208,9 +220,21 @@ impl<D: Dispatch> Memory<D> {
         self
     }
 
+    #[inline(never)]
+    fn revocably<'a>(
+        &self,
+        request: Request,
+        call: impl FnOnce(Request) -> BoxFuture<'a, Result<Response>>,
+    ) -> BoxFuture<'a, Result<Response>> {
+        match &self.way.client {
+            Some(client) => client.clone().call(request, call),
+            None => call(request),
+        }
+    }
+
     async fn dispatch_stream(&self, mut request: Request) -> Result<Response> {
         let mut end = None;
-        let keeps_sending = request.extension::<KeepsSending>().is_some();
+        let keeps_sending = request.state.keeps_sending();
         if request.body.is_stream() {
             // The handler may have passed the request stream to another task. The stream must end with the call there, too.
             let (requests, guard) = cancellable(mem::replace(&mut request.body, Body::empty()));
@@ -232,31 +256,27 @@ impl<D: Dispatch> Memory<D> {
             end.give_away();
         }
         if response.body.is_stream() {
-            response.body = Body::stream(Responses {
-                body: response.body,
-                _end: end,
-                _connection: self.connection.clone(),
-            });
+            let mut body = response.body;
+            // Nothing is taken from the handler's stream before the reader asks for it.
+            response.body =
+                Body::from_fn(move |cx, _| body.poll_part(cx, Amount::One).map_err(Status::served));
+            response.body.hold((end, self.connection.clone()));
         }
         Ok(response)
     }
 
-    /// Runs a one-way call in a task of its own, or in the task of the caller if there is no runtime.
     async fn dispatch_oneway(&self, request: Request) -> Result<Response> {
-        let this = self.clone();
         let call = |mut request: Request| async move {
-            // The whole clone is captured, so that the session lasts until the call has ended.
-            let this = this;
-            this.way.receive(&mut request);
-            request.sizes = this.inner.size_limits();
-            let in_line = this.way.lines[usize::from(request.priority.number())]
-                .get_or_init(Line::default)
-                .join();
+            self.way.receive(&mut request);
+            request.sizes = self.inner.terminal().size_limits();
+            let sequencer = &self.way.sequencers[usize::from(request.priority.number())];
+            let guard = sequencer.get_or_init(Sequencer::default).join();
             Delivery::on_sent(&request)();
-            request.set_extension(Arc::clone(&in_line.0));
-            in_line.0.in_order(pin!(this.inner.dispatch(request))).await
+            request.state.rare_mut().slot = Some(Arc::clone(&guard.0) as _);
+            let call = self.revocably(request, |request| self.inner.dispatch_boxed(request));
+            guard.0.in_order(pin!(call)).await
         };
-        self.way.oneway.carry(request, call).await
+        self.way.oneway.call(request, call).await
     }
 }
 
@@ -273,7 +293,7 @@ impl<D: Dispatch> Dispatch for Memory<D> {
             return Box::pin(self.dispatch_oneway(request));
         }
         self.way.receive(&mut request);
-        let of_client = mem::replace(&mut request.sizes, self.inner.size_limits());
+        let of_client = mem::replace(&mut request.sizes, self.inner.terminal().size_limits());
         if of_client != request.sizes
             && let Err(status) = check_metadata(
                 &request.metadata,
@@ -284,16 +304,29 @@ impl<D: Dispatch> Dispatch for Memory<D> {
         {
             return Box::pin(ready(Err(status.with_not_accepted())));
         }
-        if request.body.is_stream() || may_be_answered_by_stream(&request) {
-            Box::pin(self.dispatch_stream(request))
-        } else {
-            self.inner.dispatch_boxed(request)
+        let has_stream = request.body.is_stream() || may_be_answered_by_stream(&request);
+        if !has_stream && self.way.client.is_none() {
+            return self.inner.dispatch_boxed(request);
         }
+        self.revocably(request, |request| {
+            if has_stream {
+                Box::pin(self.dispatch_stream(request))
+            } else {
+                self.inner.dispatch_boxed(request)
+            }
+        })
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<D: Dispatch> Terminal for Memory<D> {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         match self.codec {
-            Codec::Postcard => self.inner.codec(service),
+            Codec::Postcard => self.inner.terminal().codec(service),
             Codec::Protobuf => Codec::Protobuf,
         }
     }
@@ -324,7 +357,7 @@ impl<D: Dispatch> Dispatch for Memory<D> {
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+        self.inner.terminal().resolve(path)
     }
 }
 
@@ -353,13 +386,13 @@ impl<D> fmt::Debug for Memory<D> {
 }
 
 /// Wraps a request body so that it ends with `CANCELLED` when the returned guard is dropped, regardless of which task reads it.
-pub(super) fn cancellable(body: Body) -> (Body, Lender<Requests>) {
-    let (loan, lender) = lend(Requests {
+pub(super) fn cancellable(body: Body) -> (Body, BodyGuard<Requests>) {
+    let (shared, guard) = lend(Requests {
         body,
         is_unread: true,
         first: Poll::Pending,
     });
-    (Body::stream(loan), lender)
+    (Body::stream(shared), guard)
 }
 
 pub(super) struct Requests {
@@ -369,8 +402,8 @@ pub(super) struct Requests {
     first: Poll<Option<Result<Bytes>>>,
 }
 
-impl BodyStream for Loan<Requests> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+impl BodyStream for SharedBody<Requests> {
+    fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         self.poll(cx, |it, cx| {
             it.is_unread = false;
             match mem::replace(&mut it.first, Poll::Pending) {
@@ -378,33 +411,16 @@ impl BodyStream for Loan<Requests> {
                 first @ Poll::Ready(_) => first,
             }
         })
-        .map(|it| it.unwrap_or_else(|ended| Some(Err(ended))))
+        .map(|next| Part::of(next?))
     }
 }
 
 /// Polls the first request for a handler that waits without having requested it. A network transport would read the request as well, and
 /// the client learns in this way whether its request stream has a message ready. This happens only once, because later wake-ups belong
 /// to the reader.
-fn look_ahead(requests: &Lender<Requests>, cx: &mut Context<'_>) {
+fn look_ahead(requests: &BodyGuard<Requests>, cx: &mut Context<'_>) {
     requests.change_if(
         |it| mem::take(&mut it.is_unread),
         |it| it.first = it.body.poll_next(cx),
     );
-}
-
-/// Returns one message at a time, so that nothing is taken from the handler's stream before the reader requests it.
-struct Responses {
-    body: Body,
-    _end: Option<Lender<Requests>>,
-    _connection: Option<Arc<AssertUnwindSafe<Connection>>>,
-}
-
-impl BodyStream for Responses {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.body.poll_next(cx)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
-    }
 }

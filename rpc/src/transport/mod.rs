@@ -4,9 +4,16 @@
 pub mod grpc;
 #[cfg(feature = "iroh")]
 pub mod iroh;
-mod memory;
-mod oneway;
+mod member;
+pub(crate) mod memory;
+#[cfg(feature = "iroh")]
+mod sockets;
+
 #[cfg(test)]
 mod tests;
 
-pub use memory::Memory;
+pub(crate) use member::Member;
+#[cfg(all(feature = "iroh", feature = "testing"))]
+pub(crate) use sockets::SimulatedPort;
+#[cfg(feature = "iroh")]
+pub(crate) use sockets::{ClosePort, Dial, Port, SystemPort};

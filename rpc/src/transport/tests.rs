@@ -11,16 +11,15 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    memory::{Memory, cancellable},
-    oneway::MAX_ONEWAY_IN_FLIGHT,
-};
+use super::memory::{Memory, cancellable};
 use crate::{
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
-    call::{Body, BodyStream, Codec, Request, Response},
+    call::{Amount, Body, BodyStream, Codec, Part, Request, Response},
     client::Client,
+    dispatch::Terminal,
     fixture::*,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, ServiceDescriptor},
+    oneway::MAX_ONEWAY_IN_FLIGHT,
 };
 
 fn check(status: &Status, code: Code, says: &str) {
@@ -126,7 +125,7 @@ async fn a_dropped_call_drops_its_handler() {
 #[tokio::test(start_paused = true)]
 async fn a_request_stream_ends_with_its_call_in_every_task() {
     let (client, _) = in_memory();
-    let (lines, requests) = Streaming::<Text>::channel(1);
+    let (lines, requests) = Streaming::<Text>::strict_channel(1);
     let mut responses = client.chat(requests).await.unwrap();
     lines.send("a".into()).await.unwrap();
     assert_eq!(responses.next().await.unwrap().unwrap(), "a".into());
@@ -161,7 +160,7 @@ fn without_a_runtime_an_exchange_runs_while_its_responses_are_read() {
         }
     }
     let client = Client::new(Channel::new(Memory::new(Listens)));
-    let (lines, requests) = Streaming::<Text>::channel(1);
+    let (lines, requests) = Streaming::<Text>::strict_channel(1);
     let mut responses = now(client.chat(requests)).unwrap();
     now(lines.send("a".into())).unwrap();
     assert_eq!(now(responses.next()).unwrap().unwrap(), "a".into());
@@ -172,7 +171,7 @@ fn without_a_runtime_an_exchange_runs_while_its_responses_are_read() {
 struct Never;
 
 impl BodyStream for Never {
-    fn poll_message(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         Poll::Pending
     }
 }
@@ -380,9 +379,9 @@ async fn a_unary_response_has_exactly_one_message() {
 struct Items(Vec<Result<Bytes>>);
 
 impl BodyStream for Items {
-    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(mut self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         let is_empty = self.0.is_empty();
-        Poll::Ready((!is_empty).then(|| self.0.remove(0)))
+        Poll::Ready((!is_empty).then(|| self.0.remove(0))).map(Part::of)
     }
 }
 
@@ -399,6 +398,12 @@ async fn a_call_in_the_wrong_codec_is_encoded_anew() {
             }
         }
 
+        fn terminal(&self) -> &dyn Terminal {
+            self
+        }
+    }
+
+    impl Terminal for Replaced {
         fn codec(&self, _: &'static ServiceDescriptor) -> Codec {
             match self.1.lock().unwrap().len() {
                 0 => Codec::Postcard,

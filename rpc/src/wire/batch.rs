@@ -17,7 +17,7 @@ pub fn put_length(bytes: usize, out: &mut BytesMut) {
 
 /// Returns the number of bytes that [`put_length`] appends.
 #[must_use]
-pub fn length_prefix_bytes(bytes: usize) -> usize {
+pub(crate) fn length_prefix_bytes(bytes: usize) -> usize {
     encoded_len_varint(bytes as u64)
 }
 

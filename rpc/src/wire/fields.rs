@@ -108,7 +108,7 @@ pub(super) fn put_with_length(out: &mut BytesMut, fill: impl FnOnce(&mut BytesMu
 ///
 /// This allows data to be written before its length is known. If the length does not fit into one byte, the data moves by two bytes.
 #[inline]
-pub fn set_length(out: &mut BytesMut, at: usize) {
+pub(crate) fn set_length(out: &mut BytesMut, at: usize) {
     match u8::try_from(out.len() - at - 1) {
         Ok(length @ ..0x80) => out[at] = length,
         _ => set_long_length(out, at),

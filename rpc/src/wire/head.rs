@@ -6,10 +6,12 @@
 //! message RequestHead  {
 //!   oneof method { string path = 1; uint32 number = 5; }      // the number refers to the services in the server's hello
 //!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4; bytes claim = 6;
+//!   optional uint64 order = 7; bool forwarded = 8;
 //! }
-//! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; }   // Response and StreamEnd
+//! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; bool fails = 3; }   // Response and StreamEnd
 //! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5;
 //!                        optional bytes grpc_details = 6; repeated Entry large_metadata = 7; }   // 7: above the default limit
+//! message LongDetails  { repeated Detail details = 4; optional bytes grpc_details = 6; bytes label = 8; }  // if field 9 of StatusHead is set
 //! message Entry        { string key = 1; bytes value = 2; }
 //! message Detail       { string type_url = 1; bytes value = 2; }
 //! ```
@@ -29,6 +31,7 @@ use crate::{
     code::Code,
     metadata::Metadata,
     method::Priority,
+    proto::encoded_limit_bytes,
     status::{Detail, Status},
 };
 
@@ -37,7 +40,7 @@ use crate::{
 pub enum MethodRef<'a> {
     /// Path of the method: `/package.Service/Method`.
     Path(&'a str),
-    /// Number of the method among the services in the server's hello; see [`method_number`](super::method_number).
+    /// Number of the method among the services in the server's hello; see `method_number`.
     ///
     /// It is only valid if both sides have the same schema of the service.
     Number(u32),
@@ -54,21 +57,18 @@ pub struct RequestHead<'a> {
     pub priority: Priority,
     /// Metadata of the request.
     pub metadata: Metadata,
-}
-
-/// The fields of a request that the released [`RequestHead`] lacks.
-#[derive(Default)]
-pub(crate) struct Extras<'a> {
-    /// The client's claim about its types.
-    pub(crate) claim: &'a [u8],
+    /// The client's claim about its types, or nothing.
+    pub claim: &'a [u8],
     /// The number of a one-way call among those of its connection and priority.
-    pub(crate) order: Option<u64>,
+    pub order: Option<u64>,
+    /// Whether the client sends the call on behalf of one of its own callers.
+    pub is_forwarded: bool,
 }
 
 impl<'a> RequestHead<'a> {
     const WHAT: &'static str = "request head";
 
-    /// Appends the encoded head.
+    /// Appends the fields that every head has. The functions `put_*` append the others.
     #[inline]
     pub fn encode(
         method: MethodRef<'_>,
@@ -100,11 +100,6 @@ impl<'a> RequestHead<'a> {
         Self::decode_within(bytes, SizeLimits::new())
     }
 
-    #[inline(always)]
-    pub(crate) fn decode_within(bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
-        Self::decode_with(bytes, sizes, &mut Extras::default())
-    }
-
     /// Appends the client's claim about its types to an encoded head.
     pub(crate) fn put_claim(claim: &[u8], out: &mut BytesMut) {
         put_bytes(out, 6, claim);
@@ -115,16 +110,17 @@ impl<'a> RequestHead<'a> {
         put_varint(out, 7, number);
     }
 
-    /// Decodes a head, and stores its further fields in `extras`.
+    /// Marks an encoded head as that of a forwarded call.
+    pub(crate) fn put_forwarded(out: &mut BytesMut) {
+        put_varint(out, 8, 1);
+    }
+
     #[inline(always)]
-    pub(crate) fn decode_with(
-        mut bytes: &'a [u8],
-        sizes: SizeLimits,
-        extras: &mut Extras<'a>,
-    ) -> Result<Self, WireError> {
+    pub(crate) fn decode_within(mut bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
         // Separate variables stay in registers.
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
         let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
+        let (mut claim, mut order, mut is_forwarded) = (&[][..], None, false);
         let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
@@ -151,8 +147,9 @@ impl<'a> RequestHead<'a> {
                         number.map_err(|_| WireError::Malformed("method number"))?,
                     );
                 }
-                (6, Value::Bytes(bytes)) => extras.claim = bytes,
-                (7, Value::Varint(number)) => extras.order = Some(number),
+                (6, Value::Bytes(bytes)) => claim = bytes,
+                (7, Value::Varint(number)) => order = Some(number),
+                (8, Value::Varint(flag)) => is_forwarded = flag != 0,
                 _ => {}
             }
         }
@@ -165,6 +162,9 @@ impl<'a> RequestHead<'a> {
                 timeout,
                 priority,
                 metadata,
+                claim,
+                order,
+                is_forwarded,
             }),
         }
     }
@@ -189,6 +189,15 @@ impl ResponseHead {
     pub fn encode(metadata: &Metadata, trailers: &Metadata, out: &mut BytesMut) {
         put_metadata(out, 1, metadata);
         put_metadata(out, 2, trailers);
+    }
+
+    /// Appends the head of a response that only precedes the Error frame of its call.
+    pub(crate) fn announce_failure(out: &mut BytesMut) {
+        put_varint(out, 3, 1);
+    }
+
+    pub(crate) fn announces_failure(head: &[u8]) -> bool {
+        has_flag(head, 3)
     }
 
     /// Decodes a head.
@@ -238,6 +247,7 @@ impl StatusHead {
     }
 
     pub(crate) fn encode_within(status: &Status, sizes: SizeLimits, out: &mut BytesMut) {
+        let status = &*status.for_peer();
         put_varint(out, 1, u64::from(status.code().number()));
         let message = status.message();
         if message.len() > sizes.status_message_bytes() {
@@ -268,10 +278,7 @@ impl StatusHead {
                 );
                 break;
             }
-            put_nested(out, 4, |out| {
-                put_bytes(out, 1, detail.type_url.as_bytes());
-                put_bytes(out, 2, &detail.value);
-            });
+            put_nested(out, 4, |out| put_detail(out, detail));
         }
         if !status.was_accepted() {
             put_varint(out, 5, 1);
@@ -292,18 +299,79 @@ impl StatusHead {
         }
     }
 
+    /// Returns whether an Error frame has no room for the details of a status.
+    pub(crate) fn has_long_details(status: &Status, sizes: SizeLimits) -> bool {
+        !fits(status, details_limit_bytes(sizes))
+    }
+
+    /// Returns a status without its details, and the details as a message that begins with `mark`. Returns `None` if they exceed the
+    /// limit for a message.
+    pub(crate) fn split_details(
+        status: &Status,
+        mark: &[u8],
+        sizes: SizeLimits,
+    ) -> Option<(Status, Bytes)> {
+        let (status, mut out) = (status.for_peer(), BytesMut::from(mark));
+        let limit_bytes = encoded_limit_bytes(sizes.message_bytes());
+        for detail in status.details() {
+            // `put_nested` has no room for such a length.
+            let mut encoded = BytesMut::new();
+            put_detail(&mut encoded, detail);
+            put_bytes(&mut out, 4, &encoded);
+        }
+        if let Some(raw) = status.raw_details() {
+            put_bytes(&mut out, 6, raw);
+        }
+        if let Some(label) = status.label() {
+            put_bytes(&mut out, 8, label);
+        }
+        (out.len() <= limit_bytes && fits(&status, limit_bytes))
+            .then(|| (status.into_owned().without_details(), out.freeze()))
+    }
+
+    /// Marks an encoded status as one whose details follow in a StreamData frame.
+    pub(crate) fn announce_details(out: &mut BytesMut) {
+        put_varint(out, 9, 1);
+    }
+
+    pub(crate) fn announces_details(head: &[u8]) -> bool {
+        has_flag(head, 9)
+    }
+
+    /// Reverses [`split_details`](Self::split_details).
+    pub(crate) fn with_details(
+        mut status: Status,
+        mut details: &[u8],
+        sizes: SizeLimits,
+    ) -> Result<Status, WireError> {
+        let limit_bytes = encoded_limit_bytes(sizes.message_bytes());
+        let (mut room_bytes, bytes) = (limit_bytes, details.len());
+        while let Some(field) = next(&mut details, Self::WHAT)? {
+            status = match field {
+                (4, Value::Bytes(detail)) => {
+                    let detail = decode_detail(detail)?;
+                    if !has_room(&detail, &mut room_bytes) {
+                        return Err(WireError::TooLarge { bytes, limit_bytes });
+                    }
+                    status.with_detail(detail)
+                }
+                (6, Value::Bytes(raw)) => {
+                    status.with_raw_details(Some(Bytes::copy_from_slice(raw)))
+                }
+                (8, Value::Bytes(label)) => status.with_label(label),
+                _ => status,
+            };
+        }
+        Ok(status)
+    }
+
     /// Returns whether the default limits leave nothing out of a status.
     pub(crate) fn is_small(status: &Status) -> bool {
-        let (sizes, mut room_bytes) = (SizeLimits::new(), MAX_STATUS_DETAILS_BYTES);
+        let sizes = SizeLimits::new();
+        let status = &*status.for_peer();
         sizes.allow(status.metadata())
             && status.message().len() <= sizes.status_message_bytes()
-            && status
-                .details()
-                .iter()
-                .all(|it| has_room(it, &mut room_bytes))
-            && status
-                .raw_details()
-                .is_none_or(|raw| raw.len() <= room_bytes)
+            && fits(status, MAX_STATUS_DETAILS_BYTES)
     }
 
     /// Decodes a status. A message above its limit is truncated. Details and `large_metadata` above
@@ -357,6 +425,7 @@ impl StatusHead {
         }
         let mut status = Status::new(code, message)
             .with_metadata(metadata)
+            .received()
             .with_label(label);
         for detail in details {
             status = status.with_detail(detail);
@@ -374,6 +443,26 @@ impl StatusHead {
 /// Returns the limit for details. It covers those that a header of gRPC can carry in base64.
 fn details_limit_bytes(sizes: SizeLimits) -> usize {
     MAX_STATUS_DETAILS_BYTES.max(sizes.of_responses().metadata_bytes() / 4 * 3)
+}
+
+fn has_flag(mut head: &[u8], flag: u64) -> bool {
+    std::iter::from_fn(|| next(&mut head, "head").ok().flatten())
+        .any(|field| matches!(field, (number, Value::Varint(1..)) if number == flag))
+}
+
+fn fits(status: &Status, mut room_bytes: usize) -> bool {
+    status
+        .details()
+        .iter()
+        .all(|detail| has_room(detail, &mut room_bytes))
+        && status
+            .raw_details()
+            .is_none_or(|raw| raw.len() <= room_bytes)
+}
+
+fn put_detail(out: &mut BytesMut, detail: &Detail) {
+    put_bytes(out, 1, detail.type_url.as_bytes());
+    put_bytes(out, 2, &detail.value);
 }
 
 fn decode_detail(mut bytes: &[u8]) -> Result<Detail, WireError> {
@@ -453,6 +542,9 @@ mod tests {
                 timeout,
                 priority: Priority::High,
                 metadata: metadata(),
+                claim: &[],
+                order: None,
+                is_forwarded: false,
             };
             assert_eq!(RequestHead::decode(&out), Ok(expected));
         }

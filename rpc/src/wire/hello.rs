@@ -2,9 +2,11 @@
 //!
 //! ```proto
 //! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5;
-//!                   uint32 max_metadata_bytes = 6; string encodings = 7; bytes service_ids = 8; }
+//!                   uint32 max_metadata_bytes = 6; string encodings = 7; bytes service_ids = 8; bytes secret = 9; }
 //! message Service { string name = 1; bytes fingerprint = 2; }    // 16 bytes
 //! ```
+
+use std::fmt;
 
 use bytes::BytesMut;
 
@@ -14,10 +16,9 @@ use super::{
     limits::{MAX_HEAD_BYTES, MAX_HELLO_SERVICES, MAX_PATH_BYTES},
 };
 use crate::method::{Fingerprint, Priority};
-use crate::size_limits::SizeLimits;
 
 /// Properties of one side of a connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Hello {
     /// Protocol version. Both sides must have the same version.
     pub version: u32,
@@ -30,6 +31,14 @@ pub struct Hello {
     pub services: Vec<(String, Fingerprint)>,
     /// Whether the server accepts no new calls and closes the connection after the calls in flight. Sent by servers, in a later Pong.
     pub draining: bool,
+    /// Limit for metadata, if it is above the default. Sent by servers.
+    pub max_metadata_bytes: Option<usize>,
+    /// Names of the encodings in which the server takes compressed requests, separated by commas.
+    pub encodings: Vec<u8>,
+    /// Ids of the services' types, in the order of `services`. Unlike a fingerprint, an id covers names and errors.
+    pub service_ids: Vec<[u8; 8]>,
+    /// Secret of the client's ticket.
+    pub secret: Vec<u8>,
 }
 
 impl Hello {
@@ -60,62 +69,17 @@ impl Hello {
                 put_bytes(out, 2, &fingerprint.0);
             });
         }
-    }
-
-    /// Appends the field `max_metadata_bytes` to an encoded hello, unless it has its default.
-    pub(crate) fn put_limits(sizes: SizeLimits, out: &mut BytesMut) {
-        if sizes.metadata_bytes() > SizeLimits::new().metadata_bytes() {
-            put_varint(out, 6, sizes.metadata_bytes() as u64);
+        let bytes = [
+            (8, self.service_ids.as_flattened()),
+            (7, &self.encodings),
+            (9, &self.secret),
+        ];
+        for (number, bytes) in bytes.into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
+            put_bytes(out, number, bytes);
         }
-    }
-
-    /// Returns the limit for metadata in an encoded hello.
-    pub(crate) fn limits(mut bytes: &[u8]) -> SizeLimits {
-        let mut sizes = SizeLimits::new();
-        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
-            if let (6, Value::Varint(max)) = field {
-                sizes = sizes.max_metadata_bytes(max.try_into().unwrap_or(usize::MAX));
-            }
+        if let Some(max) = self.max_metadata_bytes {
+            put_varint(out, 6, max as u64);
         }
-        sizes
-    }
-
-    /// Appends the names of the encodings in which the server takes compressed requests.
-    pub(crate) fn put_encodings(names: &str, out: &mut BytesMut) {
-        put_bytes(out, 7, names.as_bytes());
-    }
-
-    /// Returns the names of the encodings in an encoded hello.
-    pub(crate) fn encodings(mut bytes: &[u8]) -> &[u8] {
-        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
-            if let (7, Value::Bytes(names)) = field {
-                return names;
-            }
-        }
-        &[]
-    }
-
-    /// Appends the ids of the services' types, 8 bytes for each service.
-    pub(crate) fn put_service_ids(ids: &[[u8; 8]], out: &mut BytesMut) {
-        if !ids.is_empty() {
-            put_bytes(out, 8, ids.as_flattened());
-        }
-    }
-
-    /// Returns the ids of the services' types in an encoded hello. Earlier releases send none.
-    pub(crate) fn service_ids(mut bytes: &[u8]) -> Vec<[u8; 8]> {
-        while let Ok(Some(field)) = next(&mut bytes, Self::WHAT) {
-            if let (8, Value::Bytes(ids)) = field {
-                return ids
-                    .as_chunks()
-                    .0
-                    .iter()
-                    .copied()
-                    .take(MAX_HELLO_SERVICES)
-                    .collect();
-            }
-        }
-        Vec::new()
     }
 
     /// Decodes a hello.
@@ -144,6 +108,15 @@ impl Hello {
                     hello.services.push(decode_service(service)?);
                 }
                 (5, Value::Varint(draining)) => hello.draining = draining != 0,
+                (6, Value::Varint(max)) => {
+                    hello.max_metadata_bytes = Some(max.try_into().unwrap_or(usize::MAX));
+                }
+                (7, Value::Bytes(names)) => hello.encodings = names.to_vec(),
+                (8, Value::Bytes(ids)) => {
+                    let ids = ids.as_chunks().0.iter().copied();
+                    hello.service_ids = ids.take(MAX_HELLO_SERVICES).collect();
+                }
+                (9, Value::Bytes(secret)) => hello.secret = secret.to_vec(),
                 _ => {}
             }
         }
@@ -153,6 +126,19 @@ impl Hello {
             ));
         }
         Ok(hello)
+    }
+}
+
+/// Omits the secret.
+impl fmt::Debug for Hello {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hello")
+            .field("version", &self.version)
+            .field("priority", &self.priority)
+            .field("max_calls", &self.max_calls)
+            .field("services", &self.services)
+            .field("draining", &self.draining)
+            .finish_non_exhaustive()
     }
 }
 
@@ -166,7 +152,7 @@ const HELLO_BYTES: usize = 64;
 ///
 /// Returns `None` if an index is too large for a number. Calls then use the path of the method.
 #[must_use]
-pub fn method_number(service: usize, method: usize) -> Option<u32> {
+pub(crate) fn method_number(service: usize, method: usize) -> Option<u32> {
     let method = u8::try_from(method).ok()?;
     let service = u32::try_from(service)
         .ok()
@@ -176,7 +162,7 @@ pub fn method_number(service: usize, method: usize) -> Option<u32> {
 
 /// Returns the indexes of the service and the method with this number.
 #[must_use]
-pub const fn numbered_method(number: u32) -> (usize, usize) {
+pub(crate) const fn numbered_method(number: u32) -> (usize, usize) {
     ((number >> 8) as usize, (number & 0xff) as usize)
 }
 
@@ -211,6 +197,10 @@ mod tests {
             max_calls: 1024,
             services: vec![("a.B".to_owned(), Fingerprint([7; 16]))],
             draining: true,
+            max_metadata_bytes: Some(1 << 16),
+            encodings: b"identity,zstd".to_vec(),
+            service_ids: vec![[3; 8]],
+            secret: vec![9; 16],
         };
         let mut out = BytesMut::new();
         hello.encode(&mut out);

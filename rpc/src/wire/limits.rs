@@ -3,14 +3,14 @@
 /// Size of the header of a frame.
 pub const HEADER_BYTES: usize = 24;
 
-pub use crate::method::MAX_MESSAGE_BYTES;
+pub(crate) use crate::method::MAX_MESSAGE_BYTES;
 use crate::proto::encoded_limit_bytes;
 
 /// Maximum size of an encoded message. The limit on messages applies to their content, to which tags and lengths are added.
 pub const MAX_ENCODED_BYTES: usize = encoded_limit_bytes(MAX_MESSAGE_BYTES);
 
 /// Maximum size of the length prefix of a message in a frame: a varint of 28 bits.
-pub const MAX_LENGTH_PREFIX_BYTES: usize = 4;
+pub(crate) const MAX_LENGTH_PREFIX_BYTES: usize = 4;
 
 /// Maximum payload size of a StreamData frame: one message and its length.
 pub const MAX_PAYLOAD_BYTES: usize = MAX_ENCODED_BYTES + MAX_LENGTH_PREFIX_BYTES;
@@ -19,7 +19,7 @@ pub const MAX_PAYLOAD_BYTES: usize = MAX_ENCODED_BYTES + MAX_LENGTH_PREFIX_BYTES
 pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 
 /// Maximum size of several messages, with their lengths, in one StreamData frame. A receiver that keeps one of them keeps the whole frame.
-pub const BATCH_BYTES: usize = 64 * 1024;
+pub(crate) const BATCH_BYTES: usize = 64 * 1024;
 
 /// Maximum length of the path of a method: `/package.Service/Method`.
 pub const MAX_PATH_BYTES: usize = 1024;
@@ -33,10 +33,10 @@ pub const MAX_METADATA_ENTRIES: usize = 128;
 pub const MAX_STATUS_MESSAGE_BYTES: usize = 4 * 1024;
 
 /// End of a status message that was truncated.
-pub const CUT_MARK: &str = "... (cut)";
+pub(crate) const CUT_MARK: &str = "... (cut)";
 
 /// Maximum size of the details of a status. Details that do not fit are left out when the status is sent.
-pub const MAX_STATUS_DETAILS_BYTES: usize = 32 * 1024;
+pub(crate) const MAX_STATUS_DETAILS_BYTES: usize = 32 * 1024;
 
 /// Maximum number of services in a hello. Calls to further services are encoded as protobuf.
 pub const MAX_HELLO_SERVICES: usize = 512;

@@ -42,17 +42,16 @@ mod version;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use batch::length_prefix_bytes;
 pub(crate) use batch::only_message;
-pub use batch::{length_prefix_bytes, put_length, take_message};
+pub use batch::{put_length, take_message};
 pub use entries::metadata_fits;
 pub use error::WireError;
-pub use fields::set_length;
+pub(crate) use fields::set_length;
 pub use frame::{FrameType, Header, RequestId};
-pub(crate) use growth::append_part;
-#[cfg(feature = "grpc")]
-pub(crate) use growth::next_capacity;
-pub(crate) use head::Extras;
+pub(crate) use growth::{append_part, next_capacity};
 pub use head::{MethodRef, RequestHead, ResponseHead, StatusHead};
-pub use hello::{Hello, method_number, numbered_method};
+pub use hello::Hello;
+pub(crate) use hello::{method_number, numbered_method};
 pub use lane::{put_call, split_call};
 pub use version::VERSION;

@@ -11,10 +11,9 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Code, Layer as _, Pool, Result, Router, Status,
+    Channel, Code, Dispatch as _, Layer as _, Pool, Result, Router, Status,
     call::{Body, Method, Request},
     codec::Codec,
-    dispatch::Dispatch as _,
     iroh_service,
     middleware::Retry,
     transport::{
@@ -112,7 +111,7 @@ async fn every_event_is_one_line() {
     let router = Router::new().add(ForgerServer::new(Handler));
 
     // Statuses and panics over iroh.
-    let server = IrohServer::new(router.clone()).spawn(endpoint().await);
+    let server = IrohServer::new(router.clone().allow_everyone()).spawn(endpoint().await);
     let pool = Pool::new(IrohConnector::new(endpoint().await));
     let channel = Channel::new(pool.channel(server.peer()).clone());
     fail_over(channel.clone()).await;

@@ -46,12 +46,12 @@ async fn serve(kind: &str, folder: &Path) -> Outcome<()> {
         let serving = router.accept(image::ALPN, protocol).spawn();
         (Kind::Bare(store), serving)
     } else {
-        let mut config = ImageConfig::new(folder).readers(|_| true);
+        let mut config = ImageConfig::new(folder).readers(|_| true).any_provider();
         config.keep_free_bytes = 0;
         let host = ImageHost::open(config, endpoint.clone()).await?;
         let calls = Router::new().add(host.server());
         let serving = router
-            .accept(ALPN, IrohServer::new(calls.clone()))
+            .accept(ALPN, IrohServer::new(calls.clone().allow_everyone()))
             .accept(image::ALPN, host.protocol())
             .spawn();
         let images = ImagesClient::new(Channel::new(Memory::new(calls)));
@@ -109,7 +109,7 @@ async fn share(kind: &Kind, folder: &Path) -> Outcome<String> {
             let options = AddPathOptions {
                 path: folder.join("images/image").canonicalize()?,
                 format: BlobFormat::Raw,
-                mode: ImportMode::TryReference,
+                mode: ImportMode::Copy,
             };
             let tag = store.blobs().add_path_with_opts(options).await?;
             Ok(tag.hash.to_hex())

@@ -197,11 +197,11 @@ async fn snapshots(times: usize) -> Outcome<()> {
         made.push(began.elapsed());
         let began = Instant::now();
         node.vms
-            .restore_snapshot("m".into(), name(), Change::default())
+            .restore_snapshot("m".into(), name(), Change::default().purge())
             .await?;
         restored.push(began.elapsed());
         node.vms
-            .delete_snapshot("m".into(), name(), Change::default())
+            .delete_snapshot("m".into(), name(), Change::default().purge())
             .await?;
     }
     console.answers().await?;

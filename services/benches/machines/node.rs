@@ -177,7 +177,7 @@ impl Node {
     }
 
     pub(super) async fn console(&self, name: &str) -> Outcome<Console> {
-        let (typed, input) = Streaming::channel(4);
+        let (typed, input) = Streaming::strict_channel(4);
         let name = name.into();
         let data = Bytes::new();
         typed.send(ConsoleRequest { name, data }).await?;
@@ -195,7 +195,7 @@ pub(super) async fn pair(folders: [&Path; 2], files: &[&str]) -> Outcome<[Node; 
     for (from, to) in [(0, 1), (1, 0)] {
         let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
         let router = Router::new().add(nodes[to].host.server());
-        let server = IrohServer::new(router).spawn(endpoint);
+        let server = IrohServer::new(router.allow_everyone()).spawn(endpoint);
         let caller = bind(presets::Minimal, SecretKey::generate()).await?;
         let connection = IrohConnector::new(caller)
             .dial(server.endpoint().addr())

@@ -10,12 +10,9 @@ use std::{
 };
 
 use blixard_rpc::{
-    Dispatch, Layer, Metadata, Peer, Result,
-    call::{Batch, Body, BodyStream, Request, Response, Standing},
-    codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
+    Dispatch, Layer, Peer, Result,
+    call::{Amount, Body, BodyStream, Part, Request, Response, Standing},
 };
-use bytes::Bytes;
 
 use super::{
     caller::{Caller, Revocation},
@@ -71,6 +68,10 @@ impl Layer for Access {
             inner,
             access: self.clone(),
         }
+    }
+
+    fn is_rule(&self) -> bool {
+        true
     }
 
     fn standing(&self, peer: &Peer) -> Option<Standing> {
@@ -147,12 +148,8 @@ impl<D: Dispatch> Dispatch for Guarded<D> {
         }
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.inner.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.inner.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 
@@ -163,40 +160,25 @@ struct Revocable {
     redaction: Option<Redaction>,
 }
 
-impl Revocable {
-    fn poll<T>(
-        &mut self,
-        cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Body, &mut Context<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
-        if let Poll::Ready(status) = self.revocation.poll(cx) {
-            // Drop the body now, so that the handler stops even if this stream is dropped later.
-            self.body = Body::empty();
-            return Poll::Ready(Some(Err(status)));
-        }
-        poll(&mut self.body, cx)
-    }
-}
-
 impl BodyStream for Revocable {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        let this = self.get_mut();
-        let message = this.poll(cx, Body::poll_next);
-        let Some(redaction) = &this.redaction else {
-            return message;
-        };
-        message.map(|message| message.map(|message| redaction.apply(message?)))
-    }
-
-    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        if self.redaction.is_some() {
-            let message = self.as_mut().poll_message(cx);
-            return message.map(|message| message.map(|message| message.map(Batch::one)));
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let Self {
+            body,
+            revocation,
+            redaction,
+        } = &mut *self;
+        if let Poll::Ready(status) = revocation.poll(cx) {
+            return Poll::Ready(Err(status));
         }
-        self.get_mut().poll(cx, Body::poll_batch)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
+        let Some(redaction) = redaction else {
+            return body.poll_part(cx, amount);
+        };
+        let next = std::task::ready!(body.poll_next(cx));
+        let next = next.map(|message| redaction.apply(message?));
+        Poll::Ready(Part::or_end(next, || body.take_trailers()))
     }
 }

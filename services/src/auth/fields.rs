@@ -185,8 +185,9 @@ fields! {
         struct EditResponse { vm: parts, changed: shown, }
         struct GetHardwareResponse { hardware: parts, }
         struct Hardware {
-            machine_type: shown, cpu_model: shown, network: shown, bridge: shown, mac_address: shown, port_addresses: parts,
+            machine_type: shown, cpu_model: shown, network: shown, bridge: shown, mac_address: shown, port_addresses: parts, slots: shown,
         }
+        struct CheckHardwareResponse { keeps_slots: shown, }
         struct CreateWithHardwareResponse { vm: parts, changed: shown, }
         struct CreateSnapshotResponse { changed: shown, }
         struct RestoreSnapshotResponse { changed: shown, }

@@ -58,7 +58,7 @@ impl Peers {
     /// Returns all mistakes in the file, or the reason why the file cannot be read.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, PeersError> {
         let file = path.as_ref().display().to_string();
-        match blixard_rpc::small_file::read_to_string(path) {
+        match blixard_rpc::internal::small_file::read_to_string(path) {
             Ok(source) => Self::parse(&source, &file),
             Err(error) => Err(PeersError(vec![format!(
                 "{file}: it cannot be read: {error}"
@@ -80,7 +80,12 @@ impl Peers {
         };
         for error in errors {
             let at = error.span().map_or(0, |span| span.start);
-            reader.wrong(at, "this is not TOML", error.message());
+            let cause = format!(
+                "{}{}",
+                error.message(),
+                blixard_rpc::internal::small_file::pasted_characters(source, at)
+            );
+            reader.wrong(at, "this is not TOML", &cause);
         }
         // After a syntax error, the recovered table may contain mistakes that are not in the file, so it is not
         // checked.

@@ -90,6 +90,7 @@ const METHODS: &[(&str, Role)] = &[
     ("/blixard.image.v1.ImageService/Remove", Role::Admin),
     // A peer that may call `Locate` may also fetch images: see `ImageConfig::access`.
     ("/blixard.image.v1.ImageService/Locate", Role::Node),
+    ("/blixard.image.v1.ImageService/Vouch", Role::Node),
     ("/blixard.node.v1.NodeHealthService/Check", Role::Viewer),
     ("/blixard.node.v1.NodeHealthService/Ping", Role::Viewer),
     ("/blixard.raft.v1.RaftService/Vote", Role::Node),
@@ -101,6 +102,7 @@ const METHODS: &[(&str, Role)] = &[
     ("/blixard.raft.v1.RaftService/ElectionMessages", Role::Node),
     ("/blixard.raft.v1.RaftService/HeartbeatMessages", Role::Node),
     ("/blixard.raft.v1.RaftService/AppendMessages", Role::Node),
+    ("/blixard.raft.v1.RaftService/Check", Role::Node),
     ("/blixard.status.v1.StatusService/Cluster", Role::Viewer),
     ("/blixard.status.v1.StatusService/Raft", Role::Viewer),
     ("/blixard.status.v1.StatusService/Peers", Role::Viewer),

@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use blixard_rpc::{
     Peer, Result, Status,
     call::{KeyId, Standing},
-    observe::LogLimiter,
+    internal::LogLimiter,
 };
 
 use super::{

@@ -1,6 +1,6 @@
 //! `blixard.cluster.v1.ClusterService`: lists and changes the members of a cluster, and admits nodes and clients with tokens.
 //!
-//! This module contains the trait [`ClusterAdmin`], its client and its messages. The example node implements the trait for its Raft
+//! This module contains the trait [`ClusterAdmin`], its client and its messages. The node implements the trait for its Raft
 //! engine.
 
 mod api;

@@ -1,10 +1,10 @@
 //! Declares the service trait of `blixard.image.v1.ImageService`.
 
-use blixard_rpc::{Context, Result, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
 
 use super::messages::{
     DescribeResponse, GetResponse, ImageFormat, ListResponse, LocateResponse, Provider,
-    RemoveResponse, ShareResponse,
+    RemoveResponse, ShareResponse, VouchResponse,
 };
 
 /// Manages the disk images of a node and transfers images between nodes.
@@ -15,16 +15,15 @@ use super::messages::{
 /// `false`.
 #[iroh_service(package = "blixard.image.v1", name = "ImageService")]
 pub trait Images {
-    /// Makes a file in the node's image folder available as an image with this name. The file is not copied: it stays
-    /// in place and must not be modified. If the file is modified, the node stops providing the image until the file
-    /// is shared again.
+    /// Copies a file in the node's image folder into the node's store, as an image with this name. Later
+    /// changes of the file do not affect the image.
     ///
     /// `file` is a path relative to the image folder. If `readers` is not empty, only the nodes with these keys may fetch
     /// the image.
     ///
-    /// The node reads the whole file once. The stream reports the progress and ends with `Done`. If the call is
-    /// cancelled before that, nothing is shared. Fails with `ALREADY_EXISTS` if the name already refers to other
-    /// content. A name has 1 to 63 characters of `a-z`, `0-9`, `.`, `_` and `-`, and starts and ends with a letter or
+    /// The stream reports the progress and ends with `Done`. If the call is
+    /// cancelled before that, nothing is shared. Fails with `ALREADY_EXISTS` if the name refers to other content on this node or on
+    /// another member. A name has 1 to 63 characters of `a-z`, `0-9`, `.`, `_` and `-`, and starts and ends with a letter or
     /// digit.
     #[rpc(idempotent, max_message = "64 KiB")]
     async fn share(
@@ -61,8 +60,8 @@ pub trait Images {
     #[rpc(idempotent)]
     async fn list(&self, #[tag(1)] page: String) -> Result<ListResponse>;
 
-    /// Removes a name. If no other name refers to the image, its fetched data is deleted as well. A shared file is
-    /// never deleted.
+    /// Removes a name. If no other name refers to the image, its content moves to the
+    /// trash. The file from which it was shared stays.
     ///
     /// Fails with `FAILED_PRECONDITION` if the image is in use or being transferred. If `if_hash` is set, the call
     /// fails with `ABORTED` if the name refers to another hash.
@@ -82,4 +81,14 @@ pub trait Images {
         hash: String,
         getting: Option<Provider>,
     ) -> Result<Streaming<LocateResponse>>;
+
+    /// For nodes only: verifies this node's copy of an image, and promises not to evict it for a minute.
+    /// The caller may then delete its own copy.
+    #[rpc(idempotent, deadline = "10m", max_message = "64 KiB")]
+    async fn vouch(&self, cx: &Context, #[tag(1)] hash: String) -> Result<VouchResponse> {
+        let _ = (cx, hash);
+        Err(Status::unimplemented(
+            "this node does not verify its images for others",
+        ))
+    }
 }

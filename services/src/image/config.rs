@@ -7,11 +7,12 @@ use std::{
 };
 
 #[cfg(feature = "auth")]
-use blixard_rpc::{Peer, method::MethodDescriptor};
+use blixard_rpc::{Peer, schema::MethodDescriptor};
 
 use super::{messages::Provider, validate::Word};
 #[cfg(feature = "auth")]
 use crate::auth::Access;
+use crate::trash::Trash;
 
 /// Configuration of an [`ImageHost`](super::ImageHost): folders, disk space limits and access rules.
 #[derive(Clone)]
@@ -20,15 +21,16 @@ pub struct ImageConfig {
     pub folder: PathBuf,
     /// Folder with the files that may be shared.
     pub images: PathBuf,
-    /// Maximum disk space for fetched images, in bytes. If it is exceeded, the least recently used images are
-    /// deleted. The default is 64 GiB.
+    /// Maximum disk space for fetched images, in bytes. To stay below it, the node deletes the least recently used
+    /// images of which another node has a verified copy. The default is 64 GiB.
     pub max_cached_bytes: u64,
     /// Disk space that is left free, in bytes. The default is 1 GiB.
     pub keep_free_bytes: u64,
     pub(super) may: Option<ReaderCheck>,
     pub(super) users: Users,
-    /// Nodes from which images may be fetched. `None` if neither roles nor providers are configured.
-    providers: Option<Vec<Provider>>,
+    /// Nodes from which images may be fetched.
+    providers: Vec<Provider>,
+    pub(super) trash: Trash,
     pub(super) members: Members,
     pub(super) relays: Vec<String>,
     any_provider: bool,
@@ -54,7 +56,8 @@ impl ImageConfig {
             keep_free_bytes: 1 << 30,
             may: None,
             users: Arc::new(|| Some(Vec::new())),
-            providers: None,
+            providers: Vec::new(),
+            trash: Trash::new(data),
             members: Arc::new(Vec::new),
             relays: Vec::new(),
             any_provider: false,
@@ -71,12 +74,9 @@ impl ImageConfig {
 
     /// Allows nodes to fetch images if their key has the role that the method `Locate` requires, which is
     /// [`Role::Node`](crate::auth::Role).
-    ///
-    /// On a node with roles, `Get` fetches images only from configured [`providers`](Self::providers).
     #[cfg(feature = "auth")]
     #[must_use]
-    pub fn access(mut self, access: &Access) -> Self {
-        self.providers.get_or_insert_default();
+    pub fn access(self, access: &Access) -> Self {
         let access = access.clone();
         let locate: Option<&MethodDescriptor> = super::api::ImagesService::descriptor()
             .methods
@@ -88,11 +88,10 @@ impl ImageConfig {
 
     /// Adds nodes from which `Get` may fetch images. Callers select them by their keys, and the addresses come from this configuration.
     /// Without addresses and relay, the endpoint looks them up by the key. An unknown provider, address or relay is refused.
-    ///
-    /// If neither providers nor roles are configured, callers may name any node and address.
+    /// By default there are none.
     #[must_use]
     pub fn providers(mut self, providers: impl IntoIterator<Item = Provider>) -> Self {
-        self.providers.get_or_insert_default().extend(providers);
+        self.providers.extend(providers);
         self
     }
 
@@ -100,7 +99,6 @@ impl ImageConfig {
     /// such as the members of a cluster.
     #[must_use]
     pub fn members(mut self, members: impl Fn() -> Vec<Provider> + Send + Sync + 'static) -> Self {
-        self.providers.get_or_insert_default();
         self.members = Arc::new(members);
         self
     }
@@ -108,12 +106,11 @@ impl ImageConfig {
     /// Adds URLs of relays that callers may name for every one of the [`providers`](Self::providers), in addition to its own relay.
     #[must_use]
     pub fn relays(mut self, relays: impl IntoIterator<Item = String>) -> Self {
-        self.providers.get_or_insert_default();
         self.relays.extend(relays);
         self
     }
 
-    /// Allows callers of `Get` to name any node and address, even if roles or providers are configured. Callers can then make this node
+    /// Allows callers of `Get` to name any node and address. Callers can then make this node
     /// connect to every address that it can reach.
     #[must_use]
     pub const fn any_provider(mut self) -> Self {
@@ -123,7 +120,14 @@ impl ImageConfig {
 
     /// Returns the nodes from which images may be fetched, or `None` if callers may name any node and address.
     pub(super) fn limited_providers(&self) -> Option<&[Provider]> {
-        self.providers.as_deref().filter(|_| !self.any_provider)
+        (!self.any_provider).then_some(&self.providers)
+    }
+
+    /// Sets the area that keeps removed images. The default is the folder `trash` below the data folder.
+    #[must_use]
+    pub fn trash(mut self, trash: Trash) -> Self {
+        self.trash = trash;
+        self
     }
 
     /// Sets a function that returns the images in use, as pairs of hash and user. Images in use are not deleted. As

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::validate::{Word, hex};
 
 /// Maximum number of concurrent requests of one peer.
-pub const MAX_REQUESTS: usize = 64;
+pub(crate) const MAX_REQUESTS: usize = 64;
 
 /// Checks requests for content and counts the requests in progress. Clones share the same state.
 #[derive(Clone, Debug, Default)]

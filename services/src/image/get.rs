@@ -83,11 +83,8 @@ impl ImageHost {
     /// Returns `None` if the image is not available. Otherwise records its name, and returns whether the name is new.
     async fn is_here(&self, getting: &Getting) -> Result<Option<bool>> {
         let known = self.0.storage.records().known();
-        if let Some(record) = known.names.get(&getting.name) {
-            record.check(&getting.name, Some(&getting.hash), getting.format)?;
-        } else {
-            known.check_places()?;
-        }
+        known.check_name(&getting.name, &getting.hash, getting.format)?;
+        self.0.storage.verify_again(getting.hash).await?;
         let deletion_lock = self.0.storage.lock_deletion().await;
         if !self.0.storage.is_ready(getting.hash).await? {
             return Ok(None);
@@ -147,6 +144,7 @@ impl ImageHost {
                     readers,
                     created_at: now(),
                     shared: false,
+                    source: None,
                 },
             );
             Ok(true)
@@ -203,7 +201,7 @@ impl ImageHost {
         let was_known = before.blobs.get(&hash).cloned();
         let was_begun = was_known
             .as_ref()
-            .is_some_and(|blob| blob.files.is_empty() && blob.here != Here::Nothing);
+            .is_some_and(|blob| blob.files.is_empty() && blob.here == Here::Some);
         let goes_on = match storage.store().status(hash).await {
             Ok(BlobStatus::NotFound) => true,
             // A complete content in the store may belong to a file whose sharing was cancelled, even if parts were
@@ -213,6 +211,7 @@ impl ImageHost {
         };
         if !goes_on {
             let deletion_lock = storage.lock_deletion().await;
+            storage.keep_damaged(hash).await?;
             storage.delete(&deletion_lock, hash).await?;
         }
         storage.check_forgotten(hash).await?;
@@ -229,7 +228,7 @@ impl ImageHost {
         }
         let known = storage.records().known();
         let found = known.blobs.get(&hash);
-        let is_shared = found.is_some_and(|it| !it.files.is_empty());
+        let is_shared = known.names_of(&hash).any(|it| it.1.shared);
         // Keep data from earlier transfers. Keep data of this transfer only if the transfer can be resumed.
         let begun_here = was_known.is_none_or(|blob| blob.here == Here::Nothing) && !is_shared;
         let is_recorded = found.is_some_and(|it| it.here == Here::Some);
@@ -269,6 +268,9 @@ impl ImageHost {
         validate::header(&beginning.header, beginning.size_bytes, getting.format).map_err(
             |why| Status::invalid_argument(format!("the image {}.. {why}", &hex(&hash)[..10])),
         )?;
+        let spare = self
+            .spare(hash, beginning.size_bytes, &getting.providers)
+            .await?;
         {
             let deletion_lock = storage.lock_deletion().await;
             // The header may have come from a file that was shared on this node in the meantime.
@@ -276,7 +278,7 @@ impl ImageHost {
                 return Ok(());
             }
             storage
-                .make_room(&deletion_lock, hash, beginning.size_bytes)
+                .make_room(&deletion_lock, hash, beginning.size_bytes, spare)
                 .await?;
             self.record(getting, Some(&beginning)).await?;
         }
@@ -311,6 +313,7 @@ impl ImageHost {
                 "the same content was shared here during the transfer, and is not shared any more: get it again",
             ));
         }
+        storage.note_verified(hash).await?;
         let (said, only_this_node) = (fetch.readers().cloned(), self.only_this_node());
         let edit = move |known: &mut Known| {
             let used_at = known.time_of_use();
@@ -422,11 +425,13 @@ mod tests {
 
     async fn node(name: &str) -> (ImageHost, protocol::Router) {
         let folder = format!("blixard-get-{name}-{}", std::process::id());
-        let mut config = ImageConfig::new(std::env::temp_dir().join(folder)).readers(|_| true);
+        let mut config = ImageConfig::new(std::env::temp_dir().join(folder))
+            .readers(|_| true)
+            .any_provider();
         config.keep_free_bytes = 0;
         let endpoint = bind(presets::Minimal, SecretKey::generate()).await.unwrap();
         let host = ImageHost::open(config, endpoint.clone()).await.unwrap();
-        let calls = IrohServer::new(Router::new().add(host.server()));
+        let calls = IrohServer::new(Router::new().add(host.server()).allow_everyone());
         let router = protocol::Router::builder(endpoint).accept(ALPN, calls);
         let router = router.accept(super::super::ALPN, host.protocol()).spawn();
         (host, router)

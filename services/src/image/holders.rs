@@ -9,11 +9,11 @@ use std::{
 use super::{messages::Provider, validate::Word};
 
 /// Maximum number of known holders of an image.
-pub const MAX_HOLDERS: usize = 32;
+pub(crate) const MAX_HOLDERS: usize = 32;
 /// Maximum number of images with known holders.
 const MAX_IMAGES: usize = 1024;
 /// Time after which a holder is forgotten if it does not report again.
-pub const HOLDERS_KEPT_FOR: Duration = Duration::from_secs(600);
+pub(crate) const HOLDERS_KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Nodes that have parts of an image, by the hash of the image. If a limit is exceeded, the entry with the oldest
 /// report is removed.

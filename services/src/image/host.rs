@@ -1,7 +1,7 @@
 //! [`ImageHost`]: stores and provides the images of a node.
 //!
 //! ```text
-//! Share                 -> reads the file once, which stays in place             -> storage: records in redb, content in iroh-blobs
+//! Share                 -> copies the file                                                  -> storage: records in redb, content in iroh-blobs
 //! Get                   -> one `Job` per image -> `Fetch`, with requests from `Plan` -> storage
 //! Locate                -> which pieces this node and other nodes have
 //! requests for content  -> `Gate`: may this key fetch this image?                -> storage
@@ -67,6 +67,12 @@ pub(super) struct Inner {
     pub(super) news: watch::Sender<()>,
 }
 
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.storage.end_upkeep();
+    }
+}
+
 impl ImageHost {
     /// Opens the images in the folders of `config`. They are fetched and provided through `endpoint`.
     ///
@@ -122,7 +128,8 @@ impl ImageHost {
     ///
     /// # Errors
     ///
-    /// Returns an error if the image is incomplete, or if its shared file was modified.
+    /// Returns an error if the image is incomplete, or if its content does not match its hash. The node
+    /// reads the whole content unless it has done so within an hour, and the file has not changed since.
     pub async fn file(&self, hash: &str) -> Result<PathBuf> {
         let hash = validate::hash(hash)?;
         let file = self.0.storage.request(hash).await?;
@@ -140,14 +147,63 @@ impl ImageHost {
         Ok(file)
     }
 
-    /// Returns whether a file is shared as an image and unmodified. Such a file must not be modified. Until a restored file was compared with
-    /// the hash of its image, it counts as unmodified.
+    /// Returns whether a file in the image folder is the content of an image, and must not be modified.
+    /// That applies only to a file that was shared in place, until the node has copied it.
     #[must_use]
     pub fn shares(&self, file: &Path) -> bool {
-        let known = self.0.storage.records().known();
-        let mut files = known.blobs.values().flat_map(|blob| &blob.files);
-        Stamp::of(file).is_ok_and(|now| files.any(|shared| shared.stamp == now))
-            || self.0.storage.is_unchecked(file)
+        let (known, images) = (
+            self.0.storage.records().known(),
+            &self.0.storage.config().images,
+        );
+        let (mut files, now) = (
+            known.blobs.values().flat_map(|blob| &blob.files),
+            Stamp::of(file).ok(),
+        );
+        files.any(|it| Some(it.stamp) == now || images.join(&it.file) == file)
+    }
+
+    /// Describes each image that is damaged or missing, or that the node has no room to copy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the daemon is stopping.
+    pub async fn survey(&self) -> Result<Vec<String>> {
+        let storage = self.0.storage.clone();
+        blocking(move || storage.problems()).await
+    }
+
+    /// Returns an image from the trash, under its former name or under `name`. Returns that name.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NOT_FOUND` without such an item, and `ALREADY_EXISTS` if the name refers to other content.
+    pub async fn bring_back(&self, id: &str, name: Option<String>) -> Result<String> {
+        let (trash, id) = (self.0.storage.config().trash.clone(), id.to_owned());
+        let item = blocking(move || trash.find_whole(&id)).await??;
+        let name = name.unwrap_or_else(|| item.label.name.clone());
+        validate::name(&name)?;
+        self.check_name(&name, &super::storage::name_in(&item)?.hash())
+            .await?;
+        self.0
+            .storage
+            .bring_back(item, name.clone())
+            .await
+            .map(|()| name)
+    }
+
+    /// Returns the files of an item that contains an image, for a backup: the content of its file `item`,
+    /// and its file `content`. In the trash of a node, the item returns as soon as a machine needs it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`file`](Self::file).
+    pub async fn back_up(&self, hash: &str) -> Result<(Vec<u8>, PathBuf)> {
+        let word = validate::hash(hash)?;
+        self.0.storage.verify_again(word).await?;
+        let (file, known) = (self.file(hash).await?, self.0.storage.records().known());
+        let (name, record) = known.names_of(&word).next().ok_or_else(|| missing(hash))?;
+        let label = super::storage::label_of(name, record, "it is from a backup")?;
+        Ok((crate::database::encode(&label)?.into(), file))
     }
 
     /// Ends all transfers and closes the store. The folder can then be opened again.

@@ -21,7 +21,7 @@ pub struct Image {
     pub state: ImageState,
     /// Number of bytes of the image that are stored on this node.
     pub here_bytes: u64,
-    /// Path of the shared file, relative to the node's image folder. Empty if the image was fetched.
+    /// Path of the file from which the image was shared, relative to the node's image folder. Empty if the image was fetched.
     pub file: String,
     /// Keys of the nodes that may fetch the image, as 64 lowercase hexadecimal digits each. If empty, every node with
     /// access to this node may fetch it.
@@ -63,7 +63,7 @@ pub enum ImageState {
     Partial = 2,
     /// The image was deleted from the cache to free space. Calling `Get` fetches it again.
     Evicted = 3,
-    /// The shared file was modified or deleted. The node does not provide the image until the file is shared again.
+    /// The node's copy is damaged or gone. Sharing or fetching the image again repairs it.
     Changed = 4,
     /// A state that this version does not know.
     #[unknown]
@@ -237,3 +237,9 @@ pub struct LocateResponse {
     /// incomplete.
     pub coming: Bytes,
 }
+
+/// Confirmation that a node has a verified copy of an image.
+#[message]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VouchResponse {}

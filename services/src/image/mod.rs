@@ -2,7 +2,7 @@
 //! identified by the BLAKE3 hash of their content.
 //!
 //! The service trait [`Images`], its client and its messages are always available. With the feature `image-host`, a
-//! node can store images: `ImageHost` shares files in place, fetches images from many nodes at once, and keeps
+//! node can store images: `ImageHost` copies shared files into its store, fetches images from many nodes at once, and keeps
 //! fetched images in a cache of limited size.
 //!
 //! ```no_run
@@ -28,6 +28,8 @@
 mod api;
 #[cfg(all(feature = "image-host", unix))]
 mod config;
+#[cfg(all(feature = "image-host", unix))]
+mod copies;
 #[cfg(all(feature = "image-host", unix))]
 mod gate;
 #[cfg(all(feature = "image-host", unix))]
@@ -56,23 +58,13 @@ pub use api::{Images, ImagesClient, ImagesServer, ImagesService};
 #[cfg(all(feature = "image-host", unix))]
 pub use config::ImageConfig;
 #[cfg(all(feature = "image-host", unix))]
-pub use gate::MAX_REQUESTS;
-#[cfg(all(feature = "image-host", unix))]
-pub use holders::{HOLDERS_KEPT_FOR, MAX_HOLDERS};
-#[cfg(all(feature = "image-host", unix))]
 pub use host::ImageHost;
 #[cfg(all(feature = "image-host", unix))]
 pub use iroh_blobs::ALPN;
 pub use messages::{
     DescribeResponse, Done, GetEvent, GetResponse, Image, ImageFormat, ImageState, ListResponse,
     LocateResponse, Progress, Provider, RemoveResponse, ShareEvent, ShareResponse, Source,
-    SourceState,
+    SourceState, VouchResponse,
 };
 #[cfg(all(feature = "image-host", unix))]
-pub use storage::{MAX_IMAGES, STAYS_FOR};
-#[cfg(all(feature = "image-host", unix))]
-pub use transfer::{MAX_SOURCES, PATIENCE};
-#[cfg(all(feature = "image-host", unix))]
-pub use validate::{
-    MAX_ADDRESSES, MAX_IMAGE_BYTES, MAX_NAME_BYTES, MAX_PROVIDERS, MAX_READERS, MAX_RELAY_BYTES,
-};
+pub use storage::STAYS_FOR;

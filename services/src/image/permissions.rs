@@ -65,10 +65,10 @@ impl Permissions {
             };
         };
         if let Some(blob) = known.blobs.get(hash) {
-            match self.storage.state_of(blob) {
+            match self.storage.state_of(hash, blob) {
                 ImageState::Changed => {
                     return Err(Status::not_found(format!(
-                        "the file of the image {} is not what was shared: share it again",
+                        "the copy of the image {} is damaged here",
                         hex(hash)
                     )));
                 }

@@ -8,7 +8,7 @@ use super::{
     host::ImageHost,
     messages::{
         DescribeResponse, GetResponse, Image, ImageFormat, ListResponse, LocateResponse, Provider,
-        RemoveResponse, ShareResponse,
+        RemoveResponse, ShareResponse, VouchResponse,
     },
     share::Sharing,
     storage::{Known, blocking},
@@ -40,6 +40,7 @@ impl ImageHost {
         let is_last = known.names_of(&hash).count() == 1;
         if is_last {
             storage.check_unused(&name, &hash)?;
+            storage.set_aside(&name, record).await?;
         }
         let edit = move |known: &mut Known| {
             known.names.remove(&name);
@@ -150,12 +151,7 @@ impl Images for ImageHost {
         getting: Option<Provider>,
     ) -> Result<Streaming<LocateResponse>> {
         let hash = validate::hash(&hash)?;
-        let key = cx.peer().key().copied().ok_or_else(|| {
-            Status::permission_denied(format!(
-                "{} has not proved its identity: images are provided to keys, which iroh and mutual TLS prove",
-                cx.peer()
-            ))
-        })?;
+        let key = key_of(cx)?;
         let getting = match getting {
             Some(mut provider) => {
                 // The caller can only report its own addresses, not those of another node.
@@ -167,6 +163,18 @@ impl Images for ImageHost {
         };
         self.locate_image(key, hash, getting).await
     }
+
+    async fn vouch(&self, cx: &Context, hash: String) -> Result<VouchResponse> {
+        self.check_reader(key_of(cx)?, &hash).await?;
+        self.0.storage.promise(validate::hash(&hash)?).await?;
+        Ok(VouchResponse {})
+    }
+}
+
+fn key_of(cx: &Context) -> Result<Word> {
+    cx.peer().key().copied().ok_or_else(|| Status::permission_denied(format!(
+        "{} has not proved its identity: images are provided to keys, which iroh and mutual TLS prove", cx.peer()
+    )))
 }
 
 /// Maximum number of images in a page. With this limit, images of the maximum size fit into one message.

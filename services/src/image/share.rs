@@ -1,6 +1,12 @@
-//! Sharing of a file on this node as an image. The file stays in place.
+//! Sharing of a file on this node as an image. The store gets a copy of the file.
 
-use std::{fs::File, os::unix::fs::FileExt as _, path::PathBuf, time::Instant};
+use std::{
+    fs::File,
+    io::ErrorKind,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    time::Instant,
+};
 
 use blixard_rpc::{Result, Status, Streaming};
 use bytes::Bytes;
@@ -10,11 +16,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     host::ImageHost,
-    messages::{Done, ImageFormat, ImageState, Progress, ShareEvent, ShareResponse},
-    storage::{Blob, Here, Known, Name, Shared, Stamp, blocking, now},
-    transfer::{HEADER_BYTES, Speed, local},
-    validate::{self, Word},
+    messages::{Done, ImageFormat, Progress, ShareEvent, ShareResponse},
+    storage::{Name, Shared, Stamp, blocking, now},
+    transfer::{HEADER_BYTES, Speed},
+    validate,
 };
+use crate::disk::{self, qcow2::Qcow2};
 
 /// Parameters of a call to `Share`, and the path of the file.
 #[derive(Clone, Debug)]
@@ -34,11 +41,13 @@ impl ImageHost {
             return Ok(false);
         };
         record.check(&sharing.name, None, sharing.format)?;
-        let blob = known.blobs.get(&record.hash());
-        let mut files = blob.into_iter().flat_map(|blob| &blob.files);
+        let is_source = record
+            .source
+            .as_ref()
+            .is_some_and(|it| it.file == sharing.file && it.stamp == *stamp);
         Ok(record.readers == sharing.readers
-            && files.any(|it| it.file == sharing.file && it.stamp == *stamp)
-            && self.0.storage.is_ready(record.hash()).await?)
+            && is_source
+            && self.0.storage.verify_again(record.hash()).await?)
     }
 
     /// Shares a file, unless it is already shared. Returns the stream of the call.
@@ -50,14 +59,11 @@ impl ImageHost {
             let event = ShareEvent::Done(self.done(sharing.name, false, begun).await?);
             return Ok(Streaming::new(stream::iter([Ok(ShareResponse { event })])));
         }
-        let storage = self.0.storage.clone();
-        blocking(move || storage.check_room_beside(stamp.size_bytes())).await??;
+        let (path, file, format) = (sharing.path.clone(), sharing.file.clone(), sharing.format);
+        blocking(move || check_usable(&path, &file, format)).await??;
         let (said, events) = mpsc::channel(EVENTS_QUEUED);
         let host = self.clone();
-        let task = tokio::spawn(async move {
-            let _reading = host.0.storage.reading();
-            host.share_file(sharing, stamp, said, begun).await
-        });
+        let task = tokio::spawn(host.share_file(sharing, stamp, said, begun));
         let sharing = (events, Some(AbortOnDropHandle::new(task)));
         Ok(Streaming::new(stream::unfold(
             sharing,
@@ -85,116 +91,77 @@ impl ImageHost {
         begun: Instant,
     ) -> Result<Done> {
         let storage = &self.0.storage;
-        // The store remembers the old content of a modified file. Delete it first, so that the file is read again.
-        let (hashes, deletion_lock) = {
-            let deletion_lock = storage.lock_deletion().await;
-            let looking = self.clone();
-            let file = sharing.file.clone();
-            let stale = blocking(move || {
-                let known = looking.0.storage.records().known();
-                let blobs = known.blobs.iter().filter(|(_, blob)| {
-                    blob.files.iter().any(|it| it.file == file)
-                        && looking.0.storage.state_of(blob) == ImageState::Changed
-                });
-                blobs.map(|(hash, _)| *hash).collect::<Vec<Word>>()
-            });
-            (stale.await?, deletion_lock)
-        };
-        for hash in hashes {
-            storage.delete(&deletion_lock, hash).await?;
-        }
-        drop(deletion_lock);
-
-        let mut speed = Speed::default();
-        let progress = |done_bytes| {
-            if speed.is_due() {
-                let progress = Progress {
-                    done_bytes,
-                    total_bytes: stamp.size_bytes(),
-                    bytes_per_second: speed.now(done_bytes),
-                    sources: Vec::new(),
-                };
-                // Progress messages are dropped if the reader is too slow.
-                let _ = said.try_send(ShareEvent::Progress(progress));
+        // The file is read twice, and each reading counts for half of the progress.
+        let progress = |before_bytes: u64| {
+            let (said, mut speed) = (said.clone(), Speed::default());
+            move |read_bytes: u64| {
+                if speed.is_due() {
+                    let done_bytes = before_bytes.midpoint(read_bytes);
+                    let progress = Progress {
+                        done_bytes,
+                        total_bytes: stamp.size_bytes(),
+                        bytes_per_second: speed.now(read_bytes / 2),
+                        sources: Vec::new(),
+                    };
+                    // Progress messages are dropped if the reader is too slow.
+                    let _ = said.try_send(ShareEvent::Progress(progress));
+                }
             }
         };
-        let tag = storage.import(sharing.path.clone(), progress).await?;
-        let hash = *tag.hash().as_bytes();
+        let hash = storage.hash_with(sharing.path.clone(), progress(0)).await?;
+        // A refusal should not have to wait for the copy.
+        storage
+            .records()
+            .known()
+            .check_name(&sharing.name, &hash, sharing.format)?;
+        self.check_name(&sharing.name, &hash).await?;
+        let held = storage
+            .take_in(hash, sharing.path.clone(), progress(stamp.size_bytes()))
+            .await?;
         let path = sharing.path.clone();
-        let after = blocking(move || Stamp::of(&path)).await?;
-        if after.ok() != Some(stamp) {
+        if blocking(move || Stamp::of(&path)).await?.ok() != Some(stamp) {
             return Err(Status::aborted(format!(
                 "the file {:?} was modified while it was read: share it again when no program writes to it",
                 sharing.file
             )));
         }
-        let deletion_lock = storage.lock_deletion().await;
-        storage
-            .store()
-            .sync_db()
-            .await
-            .map_err(|error| local(&error))?;
-        let name = sharing.name.clone();
-        let is_ready = storage.is_ready(hash).await?;
-        let edit = move |known: &mut Known| add_name(known, sharing, hash, stamp, is_ready);
-        storage.records().change(edit).await?;
-        drop(deletion_lock);
-        drop(tag);
-        self.done(name, true, begun).await
-    }
-}
-
-/// Records a shared file. Other files with the same content are kept in the record if `is_ready` is set.
-fn add_name(
-    known: &mut Known,
-    sharing: Sharing,
-    hash: Word,
-    stamp: Stamp,
-    is_ready: bool,
-) -> Result<()> {
-    let created_at = match known.names.get(&sharing.name) {
-        Some(record) => {
-            record.check(&sharing.name, Some(&hash), sharing.format)?;
-            record.created_at
-        }
-        None => {
-            known.check_places()?;
-            now()
-        }
-    };
-    let file = Shared {
-        file: sharing.file,
-        stamp,
-        path: sharing.path.to_string_lossy().into_owned(),
-    };
-    known.names.insert(
-        sharing.name,
-        Name {
+        let record = Name {
             hash: Bytes::copy_from_slice(&hash),
             format: sharing.format,
             readers: sharing.readers,
-            created_at,
+            created_at: now(),
             shared: true,
-        },
-    );
-    let used_at = known.time_of_use();
-    let blob = known.blobs.entry(hash).or_insert_with(|| Blob {
-        size_bytes: stamp.size_bytes(),
-        here: Here::Nothing,
-        files: Vec::new(),
-        used_at,
-    });
-    // Fetched content stays in its folder and does not need the shared file.
-    if blob.here != Here::All || !blob.files.is_empty() {
-        let others = |it: &Shared| is_ready && it.file != file.file;
-        blob.files.retain(others);
-        let too_many = (blob.files.len() + 1).saturating_sub(MAX_FILES);
-        blob.files.drain(..too_many);
-        blob.files.push(file);
+            source: Some(Shared {
+                file: sharing.file,
+                stamp,
+                path: String::new(),
+            }),
+        };
+        let changed = storage.name(&held, sharing.name.clone(), record).await?;
+        self.done(sharing.name, changed, begun).await
     }
-    blob.here = Here::All;
-    blob.used_at = used_at;
-    Ok(())
+}
+
+/// Checks that a copy of a file would be a whole disk.
+fn check_usable(path: &Path, name: &str, format: ImageFormat) -> Result<()> {
+    if disk::is_written(path)? {
+        return Err(Status::failed_precondition(format!(
+            "a guest writes to the file {name:?}: stop its machine first"
+        )));
+    }
+    if format != ImageFormat::Qcow2 {
+        return Ok(());
+    }
+    Qcow2::open(path)
+        .and_then(|it| it.check_complete())
+        .map_err(|error| {
+            Status::invalid_argument(match error.kind() {
+                ErrorKind::UnexpectedEof => {
+                    format!("the file {name:?} is truncated: copy or download it again")
+                }
+                _ => format!("the file {name:?} cannot be used: {error}"),
+            })
+        })
 }
 
 /// Checks the header of a file and returns its metadata. `name` is the name of the file in error messages.
@@ -214,5 +181,3 @@ pub(super) async fn look_at(path: PathBuf, name: String, format: ImageFormat) ->
 }
 
 const EVENTS_QUEUED: usize = 4;
-/// Maximum number of files that are recorded for the same content.
-const MAX_FILES: usize = 16;

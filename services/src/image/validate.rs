@@ -11,17 +11,17 @@ use super::messages::{ImageFormat, Provider};
 use crate::disk;
 
 /// Maximum size of an image in bytes.
-pub const MAX_IMAGE_BYTES: u64 = 16 << 40;
+pub(crate) const MAX_IMAGE_BYTES: u64 = 16 << 40;
 /// Maximum length of an image name in bytes.
-pub const MAX_NAME_BYTES: usize = 63;
+pub(crate) const MAX_NAME_BYTES: usize = 63;
 /// Maximum number of readers of an image.
-pub const MAX_READERS: usize = 64;
+pub(crate) const MAX_READERS: usize = 64;
 /// Maximum number of providers in a call.
-pub const MAX_PROVIDERS: usize = 32;
+pub(crate) const MAX_PROVIDERS: usize = 32;
 /// Maximum number of addresses of a provider.
-pub const MAX_ADDRESSES: usize = 16;
+pub(crate) const MAX_ADDRESSES: usize = 16;
 /// Maximum length of a relay URL in bytes.
-pub const MAX_RELAY_BYTES: usize = 256;
+pub(crate) const MAX_RELAY_BYTES: usize = 256;
 
 /// 32 bytes: a BLAKE3 hash or a public key.
 pub(super) type Word = [u8; 32];

@@ -46,7 +46,7 @@ pub use api::{NodeHealth, NodeHealthClient, NodeHealthServer, NodeHealthService}
 pub use components::{Component, Components};
 pub use condition::{Condition, Weight};
 pub use messages::{CheckResponse, ComponentHealth, PingResponse, ServingState};
-pub use probe::{PROBE_PATIENCE, Probe, Watched};
+pub use probe::{Probe, Watched};
 pub use service::NodeReports;
 #[cfg(all(feature = "node-host", unix))]
 pub use storage::Storage;

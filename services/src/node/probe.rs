@@ -14,7 +14,7 @@ use super::{components::Component, condition::Condition};
 
 /// Determines the condition of a component. Closures that return a future implement this trait.
 pub trait Probe: Send + 'static {
-    /// Determines the condition. The future is dropped if it takes longer than [`PROBE_PATIENCE`].
+    /// Determines the condition. The future is dropped if it takes longer than 30 seconds.
     fn probe(&mut self) -> impl Future<Output = Condition> + Send;
 }
 
@@ -31,7 +31,7 @@ where
 impl Component {
     /// Runs the probe immediately, and again `every` time after it has finished, and reports its results.
     ///
-    /// If a run takes longer than [`PROBE_PATIENCE`], the component counts as not serving until a later run succeeds. If
+    /// If a run takes longer than 30 seconds, the component counts as not serving until a later run succeeds. If
     /// the probe panics, the component counts as not serving, and the probe does not run again.
     ///
     /// # Panics
@@ -94,4 +94,4 @@ impl Drop for Watched {
 }
 
 /// Maximum duration of a probe. The slowest probe boots a guest on a node that may be busy.
-pub const PROBE_PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PROBE_PATIENCE: Duration = Duration::from_secs(30);

@@ -50,7 +50,7 @@ impl Probe for Storage {
 fn look(folder: &Path, low_bytes: u64) -> Condition {
     if let Err(error) = write(&folder.join(FILE)) {
         let hint = if is_full(&error) {
-            ": the disk is full; make room"
+            ": the disk is full; make room, for example with `blixard trash purge`"
         } else {
             ""
         };
@@ -66,7 +66,7 @@ fn look(folder: &Path, low_bytes: u64) -> Condition {
                 return Condition::Serving;
             }
             Condition::Degraded(format!(
-                "{} has {} MiB left, less than the required {} MiB: make room",
+                "{} has {} MiB left, less than the required {} MiB: make room, for example with `blixard trash purge`",
                 folder.display(),
                 left >> 20,
                 low_bytes >> 20

@@ -1,6 +1,6 @@
 //! Declares the service trait of `blixard.raft.v1.RaftService`.
 
-use blixard_rpc::{Context, Result, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
 
 use super::messages::{
     MessageBatch, MessageReceipt, RaftMessage, RaftRequest, SnapshotPart, SnapshotProgress,
@@ -87,4 +87,12 @@ pub trait Raft {
         cx: &Context,
         batches: Streaming<MessageBatch>,
     ) -> Result<Streaming<MessageReceipt>>;
+
+    /// Asks whether the member can read the commands that the leader is about to accept. Fails with `UNIMPLEMENTED` if
+    /// the engine cannot tell.
+    #[rpc(idempotent, priority = "normal")]
+    async fn check(&self, cx: &Context, request: RaftRequest) -> Result<RaftMessage> {
+        let _ = (cx, request);
+        Err(Status::unimplemented("the member does not check commands"))
+    }
 }

@@ -56,13 +56,8 @@ pub use api::{
     VmsClient, VmsServer, VmsService, WatchResponse,
 };
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use api::{
-    MAX_COMMAND_LINE_BYTES, MAX_DISKS, MAX_HEALTH_CHECKS, MAX_NAME_BYTES, MAX_PORTS,
-    MAX_PROBE_BYTES,
-};
-#[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use backend::{
-    console::{CONSOLE_KEPT_BYTES, Console, Heard},
+    console::{Console, Heard},
     disk::OwnDisk,
 };
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
@@ -70,7 +65,4 @@ pub use host::{BackedUpVm, HostConfig, VmBackup, VmHost};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use qemu::{Accelerator, Qemu, QemuConfig};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use records::{
-    MAX_ARRIVED, MAX_CHANGES_KEPT, MAX_MACHINES, MAX_REQUEST_ID_BYTES, MAX_REQUESTS_KEPT,
-    MAX_REQUESTS_KEPT_BYTES, REQUESTS_KEPT_FOR,
-};
+pub use records::{MAX_CHANGES_KEPT, MAX_REQUEST_ID_BYTES};

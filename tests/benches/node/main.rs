@@ -13,14 +13,18 @@ use std::{env, fs, num::NonZeroU32, path::Path, sync::Arc, time::Duration};
 use blixard_bench::{Options, Outcome};
 use blixard_harness::folder::Folder;
 use blixard_node::{
+    admin::{
+        init,
+        status::{self, Admin},
+    },
     backup::{self, Nodes},
-    init,
-    status::{self, Admin},
+};
+use blixard_node::{
+    layout::Layout,
+    replica::api::{Node as _, NodeClient},
 };
 use blixard_raft_cluster::{
-    api::{Node as _, NodeClient},
     client::Client,
-    layout::Layout,
     load::{Load, Measured},
     process::Processes,
 };
@@ -147,7 +151,14 @@ impl Cluster {
     async fn back_up(&self, mib: usize, archives: &Path) {
         let archive = archives.join("quiet.tar");
         let began = Instant::now();
-        let done = backup::create(self.folder.path(), &archive, &Nodes::All, NonZeroU32::MAX).await;
+        let done = backup::create(
+            self.folder.path(),
+            &archive,
+            &Nodes::All,
+            NonZeroU32::MAX,
+            false,
+        )
+        .await;
         done.unwrap();
         let quiet = mib as f64 / began.elapsed().as_secs_f64();
         println!("backup without writes and without a limit: {quiet:.0} MiB/s");
@@ -165,6 +176,7 @@ impl Cluster {
                     &archive,
                     &Nodes::All,
                     backup::DEFAULT_RATE,
+                    false,
                 )
                 .await
                 .unwrap();

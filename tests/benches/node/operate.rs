@@ -13,7 +13,7 @@ use std::{
 use blixard_harness::tools::root;
 use blixard_node::{
     admin::transport,
-    kv::{Kv as _, KvClient},
+    store::kv::{Kv as _, KvClient},
 };
 use blixard_raft_cluster::show::{applied, elected};
 use blixard_rpc::{Context, runner::Transport};
@@ -131,7 +131,7 @@ impl Cluster {
             slowest_stop = slowest_stop.max(began.elapsed());
             self.processes.start(&self.layout, id).await.unwrap();
             let leader = client.node(elected(&client, None).await.unwrap()).unwrap();
-            let committed = blixard_raft_cluster::api::Node::status(&leader)
+            let committed = blixard_node::replica::api::Node::status(&leader)
                 .await
                 .unwrap()
                 .committed;

@@ -322,6 +322,64 @@ fn types_that_were_written_for_json_keep_their_values() {
     let mixed = Any(vec![flag(), Guess::Blob("text".into())]);
     assert_eq!(send(&mixed).unwrap().0, mixed.0);
     assert_eq!(read::<Value>("a12041ff").unwrap(), json!({"-1": [255]}));
-    // Each way of reading changes one of the two.
-    send(&Any(vec![cleared(), flag()])).unwrap_err();
+    // One needs the `null` of JSON, and the other one the mark of its `Some`.
+    let mixed = Any(vec![cleared(), flag()]);
+    assert_eq!(send(&mixed).unwrap().0, mixed.0);
+}
+
+#[test]
+fn a_number_is_never_the_position_of_a_name() {
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "t")]
+    enum Tagged {
+        First,
+    }
+    // {0: 1, 1: 2}, {0: null} and {"t": 0}
+    read::<std::ops::Range<u8>>("a200010102").unwrap_err();
+    read::<Change>("a100f6").unwrap_err();
+    read::<Tagged>("a1617400").unwrap_err();
+}
+
+#[test]
+fn the_items_of_other_encoders_are_read() {
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Plain {
+        n: Option<u64>,
+        l: Vec<u8>,
+        m: BTreeMap<u8, bool>,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Buffered {
+        #[serde(flatten)]
+        plain: Plain,
+    }
+
+    let check = |key: &str, digits: &str, expected: Option<Value>| {
+        let digits = format!("a161{}{digits}", hex::encode(key));
+        let expected = expected.map(|it| serde_json::from_value(json!({ key: it })).unwrap());
+        assert_eq!(read::<Plain>(&digits).ok(), expected, "{digits}");
+        assert_eq!(
+            read::<Buffered>(&digits).ok().map(|it| it.plain),
+            expected,
+            "{digits}"
+        );
+    };
+    // A time, a float, a bignum, `undefined`, and the mark of CBOR itself.
+    for digits in ["c107", "f94700", "c2420007", "d9d9f707"] {
+        check("n", digits, Some(json!(7)));
+    }
+    check("n", "f7", Some(Value::Null));
+    for digits in ["d840420102", "5f41014102ff", "d901029f0102ff"] {
+        check("l", digits, Some(json!([1, 2])));
+    }
+    check("m", "d90103a101f5", Some(json!({"1": true})));
+    // A decimal, an array of 16-bit numbers, a simple value, and a number of 136 bits.
+    let huge = format!("c251{}", "01".repeat(17));
+    for digits in ["c4820102", "d845420102", "f0", &huge] {
+        check("x", digits, Some(Value::Null));
+        check("l", digits, None);
+        check("n", digits, None);
+    }
+    check("n", "f93e00", None);
 }

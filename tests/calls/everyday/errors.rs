@@ -112,14 +112,11 @@ async fn callers_receive_errors_without_their_causes() {
                 Err(StoreError::Range(1, 0))
             ));
             assert!(matches!(client.list(true).await, Err(AppError::Busy)));
-            assert_eq!(
-                client.list(false).await.unwrap_err().to_string(),
-                "UNKNOWN: broken"
-            );
-            assert_eq!(
-                client.any().await.unwrap_err().to_string(),
-                "NOT_FOUND: no settings"
-            );
+            let logged = "the server has logged the reason with the error id";
+            let text = client.list(false).await.unwrap_err().to_string();
+            assert!(text.starts_with(&format!("UNKNOWN: {logged}")), "{text}");
+            let text = client.any().await.unwrap_err().to_string();
+            assert!(text.starts_with(&format!("NOT_FOUND: {logged}")), "{text}");
             assert_eq!(
                 client.open().await.unwrap_err().kind(),
                 ErrorKind::PermissionDenied

@@ -3,6 +3,7 @@
 mod cbor;
 mod errors;
 mod generated;
+mod private;
 mod signatures;
 mod types;
 mod versions;

@@ -64,7 +64,7 @@ search!(Owned, String, Vec<u8>, PathBuf, Query, Vec<Query>);
 async fn borrowed_arguments_equal_owned_ones() {
     let [borrowed, owned] = [BorrowedService::descriptor(), OwnedService::descriptor()];
     assert_eq!(borrowed.proto().unwrap(), owned.proto().unwrap());
-    assert_eq!(message::fingerprint(borrowed), message::fingerprint(owned));
+    assert_eq!(borrowed.fingerprint(), owned.fingerprint());
     let routers: [fn() -> Router; 2] = [
         || Router::new().add(BorrowedServer::new(())),
         || Router::new().add(OwnedServer::new(())),
@@ -143,7 +143,7 @@ async fn arguments_arrive_before_the_items() {
                     .await;
                 assert_eq!(uploaded.unwrap(), (name.into(), chunks));
             }
-            let (_sender, silent) = Streaming::channel(1);
+            let (_sender, silent) = Streaming::strict_channel(1);
             let mut names = files
                 .greet(&Call::background(), silent, "ada")
                 .await

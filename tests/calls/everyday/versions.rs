@@ -5,7 +5,7 @@ use std::{
     ops::{Range, RangeFrom, RangeInclusive, RangeTo},
 };
 
-use blixard_rpc::{Code, Memory, Result, iroh_service, message, method::file_descriptor_set};
+use blixard_rpc::{Code, Memory, Result, iroh_service, message, schema::file_descriptor_set};
 use blixard_rpc_schema::{Whom, compare};
 
 #[message]

@@ -5,20 +5,16 @@ use std::{
     time::Duration,
 };
 
-use blixard_rpc::{
-    Code, Message,
-    codec::Codec,
-    message,
-    proto::{
-        MAX_DEPTH, MAX_EMPTY_VALUES, MAX_MEMORY_BYTES, MAX_NESTED_BYTES, MEMORY_FACTOR,
-        MEMORY_FLOOR_BYTES, MIN_VALUE_BYTES,
-    },
-};
+use blixard_rpc::{Code, Message, codec::Codec, message};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{CODECS, decode, encode, kitchen::Tree};
+
+const MAX_DEPTH: u32 = 100;
+const MAX_MEMORY_BYTES: usize = 64 << 20;
+const MAX_NESTED_BYTES: usize = 32 << 10;
 
 #[message]
 #[derive(Debug, PartialEq)]
@@ -323,9 +319,9 @@ fn four_billion_units() {
     let mut bytes = BytesMut::new();
     encode_varint(u64::MAX, &mut bytes);
     refused::<Units>(Codec::Postcard, bytes.freeze(), Code::ResourceExhausted);
-    // The maximum number of values within the budget is valid.
+    // The longest message has room for this many in protobuf.
     let units = Units {
-        units: vec![(); MEMORY_FLOOR_BYTES / MIN_VALUE_BYTES],
+        units: vec![(); 5 << 20],
     };
     for codec in CODECS {
         assert_eq!(
@@ -420,8 +416,6 @@ fn honest_messages_pass() {
             ..Many::default()
         };
         assert_eq!(decode::<Many>(codec, encode(&long, codec)).unwrap(), long);
-        // An empty string takes two bytes on the wire and 24 bytes in memory.
-        const { assert!(MEMORY_FACTOR >= 24) };
     }
 }
 
@@ -526,7 +520,7 @@ fn values_without_content_are_counted_alike() {
         assert_eq!(decoded.unwrap(), units);
     }
     let mut bytes = BytesMut::new();
-    encode_varint(MAX_EMPTY_VALUES as u64 + 1, &mut bytes);
+    encode_varint(MAX_MEMORY_BYTES as u64 / 8 + 1, &mut bytes);
     refused::<Units>(Codec::Postcard, bytes, Code::ResourceExhausted);
 }
 

@@ -1,8 +1,8 @@
-//! `Json` and `Postcard` carry serde types, within the budget of their message.
+//! `Json` carries serde types, within the budget of its message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blixard_rpc::{Code, Json, Message, Postcard, codec::Codec, message};
+use blixard_rpc::{Code, Json, Message, codec::Codec, message};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ enum Plain {
 #[derive(Debug, PartialEq)]
 struct Both {
     text: Json<Plain>,
-    compact: Vec<Postcard<Plain>>,
+    list: Vec<Json<Plain>>,
     any: Option<Json<Value>>,
 }
 
@@ -40,7 +40,7 @@ fn values_arrive_unchanged() {
     for plain in [Plain::Pair(u128::MAX, 0.1 + 0.2), nested] {
         let both = Both {
             text: Json(plain.clone()),
-            compact: vec![Postcard(plain)],
+            list: vec![Json(plain)],
             any: Some(Json(json!({"a": [null]}))),
         };
         for codec in CODECS {
@@ -106,8 +106,6 @@ macro_rules! check {
 fn malformed_values_are_errors() {
     check!(Json<u8>, vec![b"1 2".into()], Internal);
     check!(Json<u8>, vec![vec![]], Internal);
-    check!(Postcard<u8>, vec![vec![1, 2]], Internal);
-    check!(Postcard<Value>, vec![vec![1]], Internal);
 }
 
 #[test]
@@ -116,20 +114,8 @@ fn depth_is_limited() {
     #[serde(transparent)]
     struct Chain(Option<Box<Self>>);
 
-    #[message]
-    struct Onion {
-        inner: Vec<Postcard<Self>>,
-    }
-
     check!(Json<Value>, vec![vec![b'['; 100_000]], ResourceExhausted);
-    check!(Postcard<Chain>, vec![vec![1; 100_000]], ResourceExhausted);
-    let onion = |layers| {
-        (0..layers).fold(vec![0], |inner, _| {
-            encode(&Raw { parts: vec![inner] }, Codec::Postcard).into()
-        })
-    };
-    check!(Postcard<Onion>, vec![onion(10)], Ok);
-    check!(Postcard<Onion>, vec![onion(5000)], ResourceExhausted);
+    check!(Json<Chain>, vec![b"1".into()], ResourceExhausted);
 }
 
 #[test]
@@ -140,12 +126,4 @@ fn all_values_of_a_message_share_its_memory() {
     let text = serde_json::to_vec(&vec![(); 1000]).unwrap();
     check!(Json<Vec<Wide>>, vec![text.clone()], Ok);
     check!(Json<Vec<Wide>>, vec![text; 100], ResourceExhausted);
-    let compact = postcard::to_stdvec(&vec![0_u8; 1000]).unwrap();
-    check!(
-        Postcard<Vec<Box<Wide>>>,
-        vec![compact; 100],
-        ResourceExhausted
-    );
-    let endless = postcard::to_stdvec(&u32::MAX).unwrap();
-    check!(Postcard<Vec<()>>, vec![endless], ResourceExhausted);
 }

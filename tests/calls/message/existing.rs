@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf};
 
 use blixard_rpc::{
     Result, Streaming, iroh_service, message,
-    method::{ServiceDescriptor, file_descriptor_set, proto_files},
+    schema::{ServiceDescriptor, file_descriptor_set, proto_files},
 };
 use prost::Message as _;
 use prost_types::FileDescriptorSet;

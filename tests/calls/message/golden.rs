@@ -10,7 +10,7 @@ use std::{
 
 use blixard_rpc::{
     Result, iroh_service, message,
-    method::{ServiceDescriptor, file_descriptor_set},
+    schema::{ServiceDescriptor, file_descriptor_set},
 };
 use prost::Message as _;
 

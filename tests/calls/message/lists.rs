@@ -212,7 +212,7 @@ async fn they_are_arguments_and_results_with_a_valid_schema() {
         Some(vec![sample()])
     );
     assert_eq!(client.sort([2, 1, 2].into()).await.unwrap(), [1, 2].into());
-    let set = blixard_rpc::method::file_descriptor_set(&[ListerService::descriptor()]).unwrap();
+    let set = blixard_rpc::schema::file_descriptor_set(&[ListerService::descriptor()]).unwrap();
     protox::prost_reflect::DescriptorPool::from_file_descriptor_set(set).unwrap();
     let text = ListerService::descriptor().proto().unwrap();
     for line in [

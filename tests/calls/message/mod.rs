@@ -10,6 +10,7 @@ mod kitchen;
 mod lists;
 mod properties;
 mod schema;
+mod wellknown;
 
 /// Code that prost generates from the `.proto` file of `kitchen`. [`golden`] checks that the code is current.
 #[allow(

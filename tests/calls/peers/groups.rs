@@ -9,13 +9,14 @@ use std::{
 use blixard_rpc::{
     Group, Status,
     peers::Answers,
-    pool::MAX_ADDRESSES,
     transport::iroh::{IrohPeer, address_lookup::MemoryLookup},
 };
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::*;
+
+const MAX_ADDRESSES: usize = 256;
 
 /// Makes at least a hundred calls, until exactly these members have answered.
 async fn answered_by(channel: &Channel, expected: &[&str]) {
@@ -55,7 +56,7 @@ async fn members_change_while_their_calls_continue() {
         "0 can be called",
     );
     group.set([a.ticket()]).unwrap();
-    let (sender, parts) = Streaming::channel(1);
+    let (sender, parts) = Streaming::strict_channel(1);
     sender.send(Bytes::new()).await.unwrap();
     let mut echoed = NodeClient::new(group.channel()).echo(parts).await.unwrap();
     echoed.next().await.unwrap().unwrap();
@@ -133,7 +134,16 @@ async fn a_member_that_restarts_fails_no_call_and_is_used_again() {
 
 #[tokio::test]
 async fn an_agent_offers_its_services_to_each_hub_that_a_lookup_finds() {
-    let hubs = [start("a").await, start("b").await];
+    // A lookup has no secrets of tickets.
+    let open = async |name| {
+        serve(node(name))
+            .allow_everyone()
+            .bind("127.0.0.1:0")
+            .spawn()
+            .await
+            .unwrap()
+    };
+    let hubs = [open("a").await, open("b").await];
     let lookup = MemoryLookup::from_endpoint_info(hubs.iter().map(|it| it.endpoint().addr()));
     let group = Group::connect(hubs.iter().map(Serving::id)).address_lookup(lookup);
     let group = group.offer(node("agent")).await.unwrap();
@@ -197,4 +207,55 @@ async fn a_quorum_ends_as_soon_as_it_is_decided() {
         "too few",
     );
     assert_eq!(began.elapsed().as_secs(), 6);
+}
+
+#[tokio::test]
+async fn a_quorum_counts_only_the_one_way_calls_that_were_handled() {
+    #[blixard_rpc::iroh_service]
+    trait Replica {
+        #[rpc(oneway)]
+        async fn store(&self, _value: u32) {}
+    }
+    impl Replica for () {}
+
+    let live = || Channel::new(Memory::new(ReplicaServer::new(())));
+    let lacking = || Channel::new(Memory::new(Router::new()));
+    for (count, is_reached) in [(1, true), (2, false)] {
+        let members = [(1, lacking()), (2, live()), (3, lacking())];
+        let store = async |to: Channel| {
+            ReplicaClient::new(to).store(7).await;
+            Ok::<_, Status>(())
+        };
+        let counted = Answers::new(members, store).quorum(count).await;
+        assert_eq!(counted.ok(), is_reached.then(|| vec![(2, ())]));
+    }
+}
+
+#[tokio::test]
+async fn a_quorum_counts_no_one_way_call_that_was_never_sent() {
+    #[blixard_rpc::iroh_service]
+    trait Replica {
+        #[rpc(oneway)]
+        async fn store(&self, _value: String) {}
+    }
+    impl Replica for () {}
+
+    let members = [1, 2].map(|number| (number, Channel::new(Memory::new(ReplicaServer::new(())))));
+    for has_layer in [false, true] {
+        for (bytes, is_reached) in [(11 << 20, false), (1, true)] {
+            let store = async |to: Channel| {
+                let (value, retry) = ("x".repeat(bytes), blixard_rpc::middleware::Retry::new());
+                if has_layer {
+                    ReplicaClient::new(blixard_rpc::Layer::layer(&retry, to))
+                        .store(value)
+                        .await;
+                } else {
+                    ReplicaClient::new(to).store(value).await;
+                }
+                Ok::<_, Status>(())
+            };
+            let counted = Answers::new(members.clone(), store).quorum(2).await;
+            assert_eq!(counted.is_ok(), is_reached, "{bytes} bytes: {counted:?}");
+        }
+    }
 }

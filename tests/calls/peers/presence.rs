@@ -5,10 +5,12 @@ use std::sync::Arc;
 use blixard_rpc::{
     Layer as _,
     middleware::Retry,
-    peers::{ConnectedPeers, MAX_UNREAD_EVENTS, NetworkPath},
+    peers::{ConnectedPeers, NetworkPath},
 };
 
 use super::*;
+
+const MAX_UNREAD_EVENTS: usize = 16_384;
 
 #[tokio::test]
 async fn each_connection_has_events_and_state_of_its_own() {

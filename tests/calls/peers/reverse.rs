@@ -43,7 +43,7 @@ async fn handlers_of_both_sides_call_their_caller() {
 async fn peers_that_cannot_be_called_say_why() {
     let hub = start("hub").await;
     for (way, says) in [
-        (Way::Iroh, "before commit c824683"),
+        (Way::Iroh, "`connect(..).offer(..)`"),
         (Way::Grpc, "uses gRPC"),
         (Way::Memory, "offers no services"),
     ] {

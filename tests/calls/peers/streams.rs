@@ -28,7 +28,7 @@ async fn threads_feed_one_stream_which_is_complete_only_if_all_finish() {
 
 #[test]
 fn an_item_that_cannot_be_sent_is_returned() {
-    let (sender, numbers) = Streaming::<u32>::channel(1);
+    let (sender, numbers) = Streaming::<u32>::strict_channel(1);
     assert_eq!(
         [1, 2].map(|it| sender.try_send(it)),
         [Ok(()), Err(TrySendError::Full(2))]

@@ -1,5 +1,6 @@
 //! A method that is not idempotent runs at most once per call.
 
+use blixard_rpc::Terminal as _;
 use std::{
     convert::Infallible,
     future::{Ready, ready},
@@ -10,8 +11,7 @@ use std::{
 
 use blixard_harness::{net::soon, seed::Seed};
 use blixard_rpc::{
-    Channel, Code, Dispatch, Layer, Relay, Result, Router, Status,
-    backoff::Backoff,
+    Backoff, Channel, Code, Dispatch, Layer, Relay, Result, Router, Status,
     call::{Body, Request, Response},
     connect,
     middleware::Retry,
@@ -205,7 +205,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for PassesOn {
 #[tokio::test]
 async fn a_handler_that_passes_on_the_trailer_runs_once() {
     let worker = Worker::default();
-    let beside = GrpcServer::new(Router::new()).add_service(PassesOn(worker.clone()));
+    let beside = GrpcServer::new(Router::new().add_tonic(PassesOn(worker.clone())));
     let beside = beside
         .bind(std::net::SocketAddr::from(([127, 0, 0, 1], 0)))
         .await

@@ -104,7 +104,7 @@ async fn closing_refuses_new_calls_and_spares_those_in_flight() {
     for way in Way::ALL {
         let (first, second) = (way.to(&server).await, way.to(&server).await);
         let dual = Channel::new(DualChannel::new(first.clone(), second.clone()));
-        let (ids, requests) = blixard_rpc::Streaming::channel(1);
+        let (ids, requests) = blixard_rpc::Streaming::strict_channel(1);
         let responses = WorkClient::new(first.clone()).both(requests).await.unwrap();
         soon(dual.close()).await.unwrap();
         for channel in [dual, first, second] {
@@ -152,7 +152,7 @@ async fn a_new_connection_displaces_a_dead_one_and_no_other() {
         });
     let (server, key) = (server.spawn().await.unwrap(), SecretKey::generate());
     let alive = WorkClient::new(connect(server.ticket()).key(key.clone()).await.unwrap());
-    let (ids, requests) = blixard_rpc::Streaming::channel(1);
+    let (ids, requests) = blixard_rpc::Streaming::strict_channel(1);
     let responses = alive.both(requests).await.unwrap();
     for _ in 0..3 {
         let (ticket, key) = (server.ticket(), key.clone());
@@ -198,7 +198,8 @@ async fn methods_of_services_and_programs_keep_their_names() {
 }
 
 #[tokio::test]
-async fn a_client_whose_channel_is_not_clone_flushes_too() {
+async fn a_client_whose_channel_hides_its_destination_flushes_too() {
+    #[derive(Clone)]
     struct Unique(Channel);
 
     impl Dispatch for Unique {
@@ -224,17 +225,19 @@ async fn a_client_whose_channel_is_not_clone_flushes_too() {
 }
 
 #[tokio::test]
-async fn a_layer_of_a_client_sees_a_one_way_call_only_until_it_is_queued() {
+async fn a_layer_of_a_client_sees_a_one_way_call_until_it_is_handled() {
     let worker = Worker::default();
     let server = start(worker.router()).await;
     for (id, way) in (0..).zip(Way::ALL) {
-        let limited = Limit::new("notes", 1).layer(way.to(&server).await);
+        let limit = Limit::with_queue("notes", 1, 1);
+        let limited = limit.layer(way.to(&server).await);
         let client = WorkClient::new(Channel::new(limited));
-        for _ in 0..20 {
+        for made in 0..20 {
             client.note(id, Bytes::new()).await;
+            assert!(worker.runs(id) >= made, "{way:?}");
         }
         client.flush().await.unwrap();
-        assert_eq!(worker.runs(id), 20, "{way:?}");
+        assert_eq!((worker.runs(id), limit.running()), (20, 0), "{way:?}");
     }
 }
 
@@ -243,7 +246,7 @@ async fn a_pool_sends_refused_one_way_calls_again() {
     let (worker, faults) = (Worker::default(), Faults::new(1).refuse(100));
     let server = start(worker.router().layer(faults.clone())).await;
     for (id, way) in [(0, Way::Iroh), (1, Way::Grpc)] {
-        let client = WorkClient::new(way.to(&server).await);
+        let client = WorkClient::new(way.to(&server).await).with(CallOptions::new().unordered());
         for _ in 0..100 {
             client.note(id, Bytes::new()).await;
         }

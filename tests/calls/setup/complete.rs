@@ -55,10 +55,9 @@ impl Rows for Table {
     }
 }
 
-const PRODUCERS: [(&str, Code); 12] = [
-    ("channel: drop", Code::Ok),
-    ("channel: panic", Code::Unknown),
-    ("channel: cancel fail", Code::Unknown),
+const PRODUCERS: [(&str, Code); 11] = [
+    ("strict: panic", Code::Unknown),
+    ("strict: cancel fail", Code::Unknown),
     ("strict: finish", Code::Ok),
     ("strict: drop", Code::Unknown),
     ("strict: error", Code::Unknown),
@@ -98,7 +97,6 @@ fn rows<E: From<Status> + Send + 'static>(producer: &str) -> Streaming<u32, E> {
         }
     };
     let (sender, stream) = match form {
-        "channel" => Streaming::channel(3),
         "strict" => Streaming::strict_channel(3),
         "spawn" => return Streaming::spawn(3, produce),
         _ => return Streaming::from_iter((0..).inspect(|row| assert!(*row < 3))),
@@ -163,4 +161,37 @@ async fn dropping_a_stream_cancels_its_producer() {
         pending().await
     }));
     soon(ended).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn metadata_that_is_set_too_late_is_an_error() {
+    use blixard_rpc::{Context, Memory, iroh_service};
+
+    #[iroh_service]
+    trait Late {
+        async fn run(&self, cx: &Context) -> Result<Streaming<bool>>;
+    }
+    impl Late for mpsc::UnboundedSender<Context> {
+        async fn run(&self, cx: &Context) -> Result<Streaming<bool>> {
+            cx.set_header("early", "1")?;
+            self.send(cx.clone()).unwrap();
+            let cx = cx.clone();
+            let sets = [Context::set_header, Context::set_trailer].into_iter();
+            Ok(Streaming::from_iter(
+                sets.map(move |set| set(&cx, "late", "1").is_ok()),
+            ))
+        }
+    }
+
+    let (contexts, mut kept) = mpsc::unbounded_channel();
+    let client = LateClient::new(Memory::new(LateServer::new(contexts)));
+    let results = client.run(&Context::background()).await.unwrap();
+    assert_eq!(results.collect().await.unwrap(), [false, true]);
+    let error = kept
+        .recv()
+        .await
+        .unwrap()
+        .set_trailer("after", "1")
+        .unwrap_err();
+    assert!(error.to_string().contains("sent already"), "{error}");
 }

@@ -5,8 +5,11 @@
 mod at_most_once;
 mod closing;
 mod complete;
+mod cut;
 mod details;
 mod errors;
+mod isolation;
+mod order;
 #[cfg(unix)]
 mod process;
 mod restart;
@@ -14,13 +17,14 @@ mod settings;
 mod sizes;
 mod targets;
 mod telemetry;
+mod typed;
 mod work;
 
 use std::time::Duration;
 
 use blixard_rpc::{
-    Context, Result, Streaming, connect, iroh_service, reflection::ReflectionClient, serve,
-    setup::Serve, transport::grpc::GrpcServer,
+    Context, Result, Router, Streaming, connect, iroh_service, reflection::ReflectionClient, serve,
+    setup::Serve,
 };
 
 #[iroh_service(package = "setup.v1")]
@@ -32,11 +36,11 @@ trait Mirror {
 
     /// Sends 1 immediately, and 2 after the pause.
     async fn count(&self, pause: Duration) -> Result<Streaming<u32>> {
-        let (numbers, stream) = Streaming::channel(1);
+        let (numbers, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             numbers.send(1).await?;
             tokio::time::sleep(pause).await;
-            numbers.send(2).await
+            numbers.send(2).await.map(|()| numbers.finish())
         });
         Ok(stream)
     }
@@ -58,18 +62,21 @@ async fn caller(channel: blixard_rpc::Channel) -> String {
 }
 
 #[tokio::test]
-async fn the_reflection_of_tonic_takes_the_place_of_the_default() {
+async fn the_reflection_of_tonic_is_joined_with_the_default() {
     let reflection = tonic_reflection::server::Builder::configure()
         .build_v1()
         .unwrap();
-    let server = on_loopback().grpc_with("127.0.0.1:0", |router| {
-        GrpcServer::new(router).add_service(reflection)
-    });
+    let server = serve(Router::new().add_tonic(reflection))
+        .grpc("127.0.0.1:0")
+        .without_iroh();
     let server = server.spawn().await.unwrap();
     let url = format!("http://{}", server.grpc_addr().unwrap());
     let mut reflection = ReflectionClient::new(connect(url).await.unwrap());
     assert_eq!(
         reflection.services().await.unwrap(),
-        ["grpc.reflection.v1.ServerReflection"]
+        [
+            "grpc.reflection.v1.ServerReflection",
+            "grpc.reflection.v1alpha.ServerReflection"
+        ]
     );
 }

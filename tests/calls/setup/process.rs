@@ -18,14 +18,6 @@ async fn program() {
     let Ok(role) = env::var("SETUP_ROLE") else {
         return;
     };
-    if let Some(setting) = role.strip_prefix("grpc ") {
-        let server = serve(MirrorServer::new(Plain)).grpc("127.0.0.1:0");
-        return match setting {
-            "bind" => server.bind("127.0.0.1:0").await.unwrap(),
-            "without_iroh" => server.without_iroh().await.unwrap(),
-            _ => server.await.unwrap(),
-        };
-    }
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
@@ -73,23 +65,6 @@ async fn a_second_signal_ends_the_wait() {
 #[tokio::test]
 async fn a_program_that_closes_nothing_logs_no_error() {
     ends_quietly(start(&Folder::new("setup"), "both")).await;
-}
-
-#[tokio::test]
-async fn grpc_on_loopback_warns_of_iroh_on_all_addresses() {
-    for (setting, warns) in [("default", true), ("bind", false), ("without_iroh", false)] {
-        let folder = Folder::new("setup");
-        let mut server = start(&folder, &format!("grpc {setting}"));
-        caller(connect(ticket(&mut server).await).await.unwrap()).await;
-        send(&server, Signal::TERM);
-        let log = soon(server.wait_with_output()).await.unwrap().stderr;
-        let log = String::from_utf8(log).unwrap();
-        assert_eq!(
-            log.contains("add `.without_iroh()`"),
-            warns,
-            "{setting}: {log}"
-        );
-    }
 }
 
 fn start(folder: &Folder, role: &str) -> Child {

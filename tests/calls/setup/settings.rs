@@ -2,12 +2,17 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
-use blixard_harness::net::soon;
+use blixard_harness::{folder::Folder, net::soon};
 use blixard_rpc::{
-    Code, ConnectClient as _, Context, PoolConfig, Reach, connect,
-    runner::{Carry, Migration, MigrationStrategy},
+    Code, ConnectClient as _, Context, Peer, PoolConfig, Reach, Router, connect,
+    middleware::{Allow, Authorize},
+    runner::{Carry, Migration, MigrationStrategy, Mode, ServerConfig, ServiceRunner},
     serve,
-    transport::iroh::{LivenessConfig, SecretKey},
+    setup::{Serve, load_or_create_key},
+    transport::{
+        grpc::GrpcServer,
+        iroh::{LivenessConfig, SecretKey},
+    },
 };
 use tokio::{net::TcpListener, time::timeout};
 
@@ -29,6 +34,193 @@ async fn the_ticket_of_a_server_without_iroh_is_its_url() {
 
     let status = on_loopback().without_iroh().spawn().await.unwrap_err();
     assert!(status.message().contains(".grpc("), "{status}");
+}
+
+#[tokio::test]
+async fn a_grpc_address_serves_iroh_only_on_request() {
+    let folder = Folder::new("transports");
+    let grpc = || serve(MirrorServer::new(Plain)).grpc("127.0.0.1:0");
+    for (case, (server, has_iroh)) in [
+        (grpc(), false),
+        (grpc().grpc_with("127.0.0.1:0", GrpcServer::new), false),
+        (
+            grpc().allow_everyone().max_silence(Duration::from_secs(9)),
+            false,
+        ),
+        (grpc().bind("127.0.0.1:0").without_iroh(), false),
+        (grpc().bind("127.0.0.1:0"), true),
+        (grpc().key_file(folder.path().join("key")), true),
+        (grpc().reach(Reach::Direct), true),
+        (grpc().migration(Migration::default()), true),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let server = server.spawn().await.unwrap();
+        assert_eq!(
+            Some(server.ticket()) != server.grpc_url(),
+            has_iroh,
+            "{case}"
+        );
+        server.shutdown().await;
+    }
+}
+
+#[tokio::test]
+#[should_panic(expected = "to serve iroh beside it, add `.bind(")]
+async fn the_key_of_a_grpc_server_says_what_to_add() {
+    let _ = serve(Router::new())
+        .grpc("127.0.0.1:0")
+        .spawn()
+        .await
+        .unwrap()
+        .id();
+}
+
+#[tokio::test]
+async fn grpc_beyond_loopback_starts_only_on_request() {
+    let open = || Router::from(MirrorServer::new(Plain));
+    let ruled = || open().layer(Authorize::new(Allow::peers([Peer::user(0)])));
+    let everywhere = |router: Router| serve(router).grpc("0.0.0.0:0");
+    let of_builder = async |server: Serve| match server.spawn().await {
+        Ok(server) => {
+            server.shutdown().await;
+            String::new()
+        }
+        Err(status) => status.to_string(),
+    };
+    let of_runner = async |runner: ServiceRunner| match runner.start() {
+        Ok(running) => {
+            running.shutdown(Duration::ZERO).await;
+            String::new()
+        }
+        Err(status) => status.to_string(),
+    };
+    let file = async |lines: &str, router: Router| {
+        let text =
+            format!("mode = 'dual'\niroh.bind = '127.0.0.1:0'\ngrpc.listen = '0.0.0.0:0'\n{lines}");
+        ServerConfig::parse(&text, "TEST", [])
+            .unwrap()
+            .runner(router)
+            .await
+            .unwrap()
+    };
+    let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
+    let (plaintext, both) = (
+        "grpc.plaintext = true",
+        "grpc.plaintext = true\nallow_everyone = true",
+    );
+    let admit = async |_| Ok(());
+    // Each row has the refusal, and whether it asks for `plaintext` and for `allow_everyone`.
+    for (case, (refusal, asks)) in [
+        (of_builder(everywhere(open())).await, [true, true]),
+        (
+            of_builder(everywhere(open()).plaintext()).await,
+            [false, true],
+        ),
+        (
+            of_builder(everywhere(open()).allow_everyone()).await,
+            [true, false],
+        ),
+        (of_builder(everywhere(ruled())).await, [true, false]),
+        (
+            of_builder(everywhere(ruled()).plaintext()).await,
+            [false, false],
+        ),
+        (
+            of_builder(everywhere(open()).plaintext().admit(admit)).await,
+            [false, false],
+        ),
+        (
+            of_builder(everywhere(open()).plaintext().allow_everyone()).await,
+            [false, false],
+        ),
+        (of_runner(file("", open()).await).await, [true, true]),
+        (
+            of_runner(file(plaintext, open()).await).await,
+            [false, true],
+        ),
+        (
+            of_runner(file("allow_everyone = true", open()).await).await,
+            [true, false],
+        ),
+        (
+            of_runner(file(plaintext, ruled()).await).await,
+            [false, false],
+        ),
+        (
+            of_runner(file(plaintext, open()).await.admit(admit)).await,
+            [false, false],
+        ),
+        (of_runner(file(both, open()).await).await, [false, false]),
+        (
+            of_runner(ServiceRunner::new(open(), Mode::Grpc).grpc(listener, GrpcServer::new)).await,
+            [true, true],
+        ),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let named = ["plaintext", "allow_everyone"].map(|setting| refusal.contains(setting));
+        assert_eq!(named, asks, "{case}: {refusal}");
+        assert_eq!(
+            refusal.is_empty(),
+            asks == [false, false],
+            "{case}: {refusal}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_file_and_serve_have_the_same_ticket_for_a_key_file() {
+    let folder = Folder::new("same-ticket");
+    let path = folder.path().join("key");
+    load_or_create_key(&path).unwrap();
+    let server = serve(MirrorServer::new(Plain))
+        .key_file(&path)
+        .spawn()
+        .await
+        .unwrap();
+    let ticket = server.ticket();
+    server.shutdown().await;
+
+    let text = format!("mode = 'iroh'\niroh.secret_key_file = {path:?}");
+    let config = ServerConfig::parse(&text, "TEST", []).unwrap();
+    let running = config
+        .runner(MirrorServer::new(Plain).into())
+        .await
+        .unwrap()
+        .start()
+        .unwrap();
+    assert_eq!(running.iroh_peer().unwrap().ticket(), ticket);
+    running.shutdown(Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn the_documented_file_starts() {
+    let page = include_str!("../../../rpc/docs/runner.toml");
+    // The services of the example do not exist here.
+    let page = page
+        .split("[migration.services")
+        .next()
+        .unwrap()
+        .replace(":50051\" #", ":0\" #");
+    let variables = [("TEST_IROH__BIND".to_owned(), "127.0.0.1:0".to_owned())];
+    let config = ServerConfig::parse(&page, "TEST", variables).unwrap();
+    let running = config
+        .runner(MirrorServer::new(Plain).into())
+        .await
+        .unwrap()
+        .start()
+        .unwrap();
+    assert!(running.grpc_addr().unwrap().ip().is_loopback());
+    caller(
+        connect(running.iroh_peer().unwrap().ticket())
+            .await
+            .unwrap(),
+    )
+    .await;
+    running.shutdown(config.shutdown_grace).await;
 }
 
 #[tokio::test]

@@ -160,6 +160,38 @@ async fn the_lower_side_names_its_setting_and_other_calls_continue() -> Result<(
 }
 
 #[tokio::test]
+async fn a_file_replaces_only_the_limits_that_it_names() -> Result<()> {
+    for (line, accepts) in [
+        ("", [true, true]),
+        ("limits.max_metadata_bytes = 16384", [true, true]),
+        ("limits.max_message_bytes = 10485760", [false, false]),
+        ("grpc.limits.max_message_bytes = 10485760", [true, false]),
+        ("limits.max_inbound_bytes = 4194304", [false, false]),
+    ] {
+        let text = format!(
+            "mode = 'dual'\niroh.bind = '127.0.0.1:0'\ngrpc.listen = '127.0.0.1:0'\n{line}"
+        );
+        let config = ServerConfig::parse(&text, "SIZES", []).unwrap();
+        let router = Router::from(BulkServer::new(())).limits(RAISED);
+        let running = config.runner(router).await.unwrap().start()?;
+        let targets = [
+            running.iroh_peer().unwrap().ticket(),
+            format!("http://{}", running.grpc_addr().unwrap()),
+        ];
+        for (target, accepts) in targets.into_iter().zip(accepts) {
+            let client = BulkClient::new(connect(target).limits(RAISED).await?);
+            let taken = client.take(vec![0; LARGE as usize].into()).await;
+            assert_eq!(
+                taken.err().map(|status| status.code()),
+                (!accepts).then_some(Code::ResourceExhausted),
+                "{line}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_file_raises_the_limits() -> Result<()> {
     let folder = Folder::new("limits");
     let file = folder.path().join("server.toml");
@@ -187,7 +219,7 @@ async fn a_file_raises_the_limits() -> Result<()> {
     assert_eq!(
         load("limits.max_metadata_bytes = 65536")
             .unwrap()
-            .limits
+            .limits()
             .metadata_bytes(),
         65536
     );
@@ -265,10 +297,10 @@ impl Dispatch for Queue {
 #[tokio::test]
 async fn forwarded_requests_count_until_they_are_sent() -> Result<()> {
     let (queue, mut grpc) = (Queue::default(), GrpcConfig::default());
-    grpc.max_inbound_bytes = 5 << 19;
+    grpc.max_inbound_bytes = 4 << 20;
     let server = serve(Router::new().fallback(queue.clone()))
         .bind("127.0.0.1:0")
-        .iroh_with(|it| IrohServer::new(it).max_inbound_bytes(5 << 19))
+        .iroh_with(|it| IrohServer::new(it).max_inbound_bytes(4 << 20))
         .grpc_with("127.0.0.1:0", move |it| GrpcServer::with_config(it, grpc))
         .spawn()
         .await?;
@@ -284,6 +316,7 @@ async fn forwarded_requests_count_until_they_are_sent() -> Result<()> {
         assert!(status.message().contains("max_inbound_bytes"), "{status}");
         queue.0.lock().unwrap().clear();
         call().await?;
+        queue.0.lock().unwrap().clear();
     }
     Ok(())
 }

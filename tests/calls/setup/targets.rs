@@ -4,10 +4,10 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use blixard_harness::{folder::Folder, net::soon, secrets::Secrets};
 use blixard_rpc::{
-    ConnectClient, Context, Group, Reach, connect, serve,
+    Code, ConnectClient, Context, Group, Pool, Reach, connect, serve,
     setup::load_or_create_key,
     transport::{
-        grpc::{ClientTls, GrpcServer, ServerTls},
+        grpc::{ClientTls, GrpcConnector, GrpcServer, ServerTls},
         iroh::{IrohPeer, SecretKey},
     },
 };
@@ -19,7 +19,7 @@ use super::{Mirror as _, MirrorClient, MirrorServer, Plain, caller, on_loopback}
 async fn servers_see_the_key_of_their_caller() {
     let (one, other) = (
         on_loopback().spawn().await.unwrap(),
-        on_loopback().spawn().await.unwrap(),
+        on_loopback().allow_everyone().spawn().await.unwrap(),
     );
     let folder = Folder::new("setup");
     let file = folder.path().join("client.key");
@@ -108,15 +108,13 @@ async fn the_first_ticket_works_through_the_relay() {
         .spawn()
         .await
         .unwrap();
-    let mut address = server
-        .ticket()
-        .parse::<IrohPeer>()
-        .unwrap()
-        .address()
-        .clone();
-    address.addrs.retain(|it| it.is_relay());
-    assert_eq!(address.addrs.len(), 1);
-    let channel = connect(IrohPeer::from(address).ticket()).await.unwrap();
+    let peer: IrohPeer = server.ticket().parse().unwrap();
+    let mut addresses = peer.address().addrs.clone();
+    addresses.retain(|it| it.is_relay());
+    assert_eq!(addresses.len(), 1);
+    let channel = connect(peer.with_addresses(addresses).ticket())
+        .await
+        .unwrap();
     assert_eq!(caller(channel).await.len(), 64);
 }
 
@@ -141,5 +139,99 @@ async fn clients_continue_after_a_restart() {
     assert_eq!(start().await.unwrap().ticket(), ticket);
     for client in [before, meanwhile] {
         soon(client.caller(&Context::background())).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_client_with_tls_sends_no_plain_text() {
+    let tls = || ClientTls::new(Secrets::new().authority()).unwrap();
+    let server = on_loopback().spawn().await.unwrap();
+    let plain = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", plain.local_addr().unwrap());
+    let connector = GrpcConnector::new().tls(tls());
+    let group = Group::connect([server.ticket()]).tls(tls()).await.unwrap();
+    let pooled = Pool::new(connector.clone()).channel(url.parse().unwrap());
+    for refusal in [
+        connect(&url).tls(tls()).await.err(),
+        connect(&url).tls(tls()).lazy().await.err(),
+        connect(&url).grpc(connector.clone()).await.err(),
+        connect(server.ticket()).or(&url).tls(tls()).await.err(),
+        Group::connect([&server.ticket(), &url])
+            .tls(tls())
+            .await
+            .err(),
+        group.set([&url]).err(),
+        connector.dial(&url.parse().unwrap()).await.err(),
+        pooled.ready().await.err(),
+        connect("local:missing").tls(tls()).await.err(),
+        connect("a stream")
+            .stream(tokio::io::duplex(1).0)
+            .tls(tls())
+            .await
+            .err(),
+    ] {
+        let refusal = refusal.unwrap();
+        assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal}");
+        assert!(refusal.message().contains("remove `.tls(..)`"), "{refusal}");
+    }
+    plain.set_nonblocking(true).unwrap();
+    plain.accept().unwrap_err();
+}
+
+#[tokio::test]
+async fn a_key_needs_a_named_way_to_find_it() {
+    let server = on_loopback().spawn().await.unwrap();
+    let group = Group::connect([server.ticket()]).await.unwrap();
+    for refusal in [
+        connect(server.id()).await.err(),
+        connect(server.id()).lazy().await.err(),
+        Group::connect([server.id()]).await.err(),
+        group.set([server.id()]).err(),
+    ] {
+        let refusal = refusal.unwrap();
+        assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal}");
+        assert!(refusal.message().contains("Reach::Internet"), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn no_text_of_a_client_shows_its_ticket() {
+    let server = on_loopback().spawn().await.unwrap();
+    let ticket = server.ticket();
+    let (start, end) = ticket.split_at(ticket.len() - 20);
+    let group = Group::connect([&ticket]).await.unwrap();
+    let channel = connect(&ticket).await.unwrap();
+    let mut texts = vec![
+        format!(
+            "{group:?} {:?} {channel:?} {:?}",
+            group.members(),
+            channel.state()
+        ),
+        format!("{:?}", connect("http://localhost:1").or(&ticket)),
+        format!("{:?}", group.set([&ticket, &ticket])),
+        format!(
+            "{:?}",
+            connect(&ticket).stream(tokio::io::duplex(1).0).await
+        ),
+    ];
+    for damaged in [
+        ticket[1..].to_owned(),
+        ticket[..ticket.len() - 1].to_owned(),
+        format!("{start}\n{end}"),
+        format!("{start}!{end}"),
+        format!("\"{ticket}\""),
+        format!("ticket: {ticket}"),
+        format!("http://{ticket}"),
+        format!("iroh://{ticket}"),
+    ] {
+        let connecting = connect(damaged);
+        texts.push(format!("{connecting:?}"));
+        texts.push(format!("{:?}", connecting.await.unwrap_err()));
+    }
+    for text in texts {
+        assert!(
+            !text.contains(&end[..16]) && !text.contains(&start[20..40]),
+            "{text}"
+        );
     }
 }

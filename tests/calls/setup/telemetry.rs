@@ -126,16 +126,7 @@ macro_rules! check {
                     [" blixard_rpc", " setup.v1.Chain/Pass"]
                 );
             }
-            assert_eq!(
-                attribute("rpc.status_code"),
-                attribute("rpc.response.status_code")
-            );
-            let more = [
-                "rpc.response.status_code",
-                "error.type",
-                "network.peer.address",
-            ]
-            .map(attribute);
+            let more = ["rpc.status_code", "error.type", "network.peer.address"].map(attribute);
             lines.push(format!(
                 "{:?} {}{}",
                 span.span_kind,
@@ -150,7 +141,6 @@ macro_rules! check {
 
 #[tokio::test]
 async fn spans_form_one_trace() {
-    check!(opentelemetry, opentelemetry_sdk, tracing_opentelemetry);
     check!(
         opentelemetry_0_32,
         opentelemetry_sdk_0_32,

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_rpc::{Json, Message, Postcard, Result, codec::Codec, message};
+use blixard_rpc::{Json, Message, Result, codec::Codec, message};
 use bytes::BytesMut;
 use iroh::{EndpointAddr, SecretKey};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -93,8 +93,6 @@ fn extremes_arrive_equal() {
         Json<Option<f64>>: Json(None), Json(Some(-0.0)), Json(Some(f64::MIN_POSITIVE));
         Json<(u128, i128, BTreeMap<i64, char>)>: Json((u128::MAX, i128::MIN, [(i64::MIN, '\0')].into()));
         Json<Patch>: Json(Patch { name: Some(None) }), Json(Patch { name: None });
-        Postcard<Option<Option<f32>>>: Postcard(Some(None)), Postcard(Some(Some(f32::NAN)));
-        Postcard<()>: Postcard(());
     }
     check(&-0.0_f32, None);
     check(&-0.0_f64, None);

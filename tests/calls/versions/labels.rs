@@ -8,11 +8,12 @@ use blixard_rpc::{
 use super::ways::{Way, grpc, iroh, memory, relayed};
 
 macro_rules! error {
-    ($module:ident: $($text:literal $variant:ident $fields:tt)*) => {
+    ($module:ident $($package:literal)?: $($text:literal $(#[$attribute:meta])* $variant:ident $fields:tt)*) => {
         mod $module {
             #[derive(Debug, blixard_rpc::RpcError)]
+            $(#[rpc(package = $package)])?
             pub(super) enum Error {
-                $(#[rpc(code = "NOT_FOUND", message = $text)] $variant $fields,)*
+                $(#[rpc(code = "NOT_FOUND", message = $text)] $(#[$attribute])* $variant $fields,)*
                 #[rpc(status)]
                 Other(blixard_rpc::Status),
             }
@@ -20,10 +21,13 @@ macro_rules! error {
     };
 }
 
-error!(storage: "no row" Missing { table: u32, row: u32 });
-error!(grown: "no row" Missing { table: u32, row: u64, hint: String } "gone" Gone(u32));
-error!(swapped: "no row" Missing { row: u32, table: u32 });
-error!(seating: "no seat" Missing { table: u32, row: u32 });
+error!(storage "rows": "no row" Missing { table: u32, row: u32 });
+error!(grown "rows": "no row" Missing { table: u32, row: u64, hint: Option<String> } "gone" Gone(u32));
+error!(swapped "rows": "no row" Missing { row: u32, table: u32 });
+error!(longer "rows": "no row" Missing { table: u32, row: u32, page: u32 });
+error!(reworded "rows": "the row is gone" Missing { table: u32, row: u32 });
+error!(renamed "rows": "no row" #[renamed_from("Missing")] Absent { table: u32, row: u32 });
+error!(replaced "rows": "no row" Locked { table: u32, row: u32 });
 
 const MISSING: storage::Error = storage::Error::Missing { table: 4, row: 9 };
 
@@ -107,13 +111,45 @@ fn assert_is_of_storage(status: &Status) {
         }
     ));
     assert!(matches!(status.clone().into(), swapped::Error::Other(_)));
-    assert!(matches!(status.clone().into(), seating::Error::Other(_)));
+    assert!(matches!(status.clone().into(), longer::Error::Other(_)));
+    assert!(matches!(status.clone().into(), replaced::Error::Other(_)));
+    assert!(matches!(
+        status.clone().into(),
+        renamed::Error::Absent { row: 9, .. }
+    ));
+}
+
+/// Returns the status of an error as its receiver has it, without the Rust type.
+fn sent(error: impl Into<Status>) -> Status {
+    tonic::Status::from(error.into()).into()
+}
+
+#[test]
+fn unrelated_enums_may_share_a_variant_or_a_package() {
+    error!(files: "not found" Missing(u32));
+    error!(users: "not found" Missing(u32));
+    error!(tables "app": "not found" #[tag(1)] NoTable(u32));
+    error!(groups "app": "not found" #[tag(1)] NoGroup(u32));
+    assert!(matches!(
+        sent(files::Error::Missing(1)).into(),
+        files::Error::Missing(1)
+    ));
+    assert!(matches!(
+        sent(files::Error::Missing(1)).into(),
+        users::Error::Other(_)
+    ));
+    assert!(matches!(
+        sent(tables::Error::NoTable(1)).into(),
+        tables::Error::NoTable(1)
+    ));
+    assert!(matches!(
+        sent(tables::Error::NoTable(1)).into(),
+        groups::Error::Other(_)
+    ));
 }
 
 #[tokio::test]
 async fn a_declared_error_may_change_its_text_or_the_name_of_a_variant() {
-    error!(renamed: "no row" Absent { table: u32, row: u32 });
-    error!(accounts: "no user" NoUser { table: u32, row: u32 });
     macro_rules! received {
         ($error:ty) => {{
             #[iroh_service]
@@ -125,16 +161,20 @@ async fn a_declared_error_may_change_its_text_or_the_name_of_a_variant() {
         }};
     }
     assert!(matches!(
-        received!(seating::Error),
-        seating::Error::Missing { .. }
+        received!(reworded::Error),
+        reworded::Error::Missing { .. }
     ));
     assert!(matches!(
         received!(renamed::Error),
         renamed::Error::Absent { .. }
     ));
     assert!(matches!(
-        received!(accounts::Error),
-        accounts::Error::Other(_)
+        received!(replaced::Error),
+        replaced::Error::Other(it) if it.message().contains("the names differ")
+    ));
+    assert!(matches!(
+        received!(longer::Error),
+        longer::Error::Other(it) if it.message().contains("nobody has sent")
     ));
 }
 

@@ -59,7 +59,7 @@ macro_rules! version {
 }
 
 version!(old {});
-version!(new { more: u32 });
+version!(new { more: Option<u32> });
 
 #[tokio::test]
 async fn a_schema_with_a_thousand_fields_is_compared() {

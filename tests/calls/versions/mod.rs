@@ -2,10 +2,13 @@
 
 #![allow(dead_code, reason = "most types are only declared")]
 
+mod described;
 mod errors;
 mod extremes;
+mod gaps;
 mod labels;
 mod large;
+mod probed;
 mod reports;
 mod rules;
 mod service;

@@ -5,7 +5,7 @@ use blixard_rpc::{
     call::Request,
     inspect::{Inspect as _, InspectClient, Query},
     middleware::{Authorize, Caller, Measure, Next, from_fn},
-    observe::{Metrics, names::SCHEMA_CONFLICTS_TOTAL},
+    observe::Metrics,
 };
 
 use super::{
@@ -15,6 +15,8 @@ use super::{
     },
     ways::{Way, grpc, iroh, memory, relay},
 };
+
+const SCHEMA_CONFLICTS_TOTAL: &str = "blixard_rpc_schema_conflicts_total";
 
 #[tokio::test]
 async fn only_the_first_call_of_another_version_is_sent_again() {

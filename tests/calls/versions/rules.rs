@@ -54,7 +54,7 @@ fn numbers_that_follow_from_the_order_are_checked_by_name() {
         { #[message] enum NextStep { Stop, WipeAll, #[unknown] Other(i32) } } NextStep
             => "`Action.WipeAll = 2` and the server has `NextStep.WipeAll = 1`";
         { #[message] struct A { #[tag(1)] x: u32, #[tag(2)] y: u32 } } A, { #[message] struct B { #[tag(1)] y: u32, #[tag(2)] z: u32 } } B => ACCEPTED;
-        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(2)] y: u32, #[tag(1)] z: u32 } } A => ACCEPTED;
+        { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(2)] y: u32, #[tag(1)] z: u32 } } A => "the names differ";
         { #[message] struct A { x: u32, y: u32 } } A, { #[message] struct A { #[tag(1)] y: u32 } } A => "`A.y: uint32 = 2`";
         { #[message] enum A { Unset = 0, Low = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Low, High, #[unknown] Other(i32) } } A => "`A.Low = 1`";
         { #[message] struct A { x: u32, _x: u32 } } A, { #[message] struct A { _x: u32, x: u32 } } A => "`A._x: uint32 = 2`";
@@ -62,7 +62,47 @@ fn numbers_that_follow_from_the_order_are_checked_by_name() {
         { #[message] struct A { nick: String, #[not_sent] secret: String } } A, { #[message] struct A { secret: String } } A => "`#[not_sent]`";
         { #[message] enum A { X = 0, Y = 1, #[unknown] Other(i32) } } A, { #[message] enum A { Y = 0, X = 1, #[unknown] Other(i32) } } A => ACCEPTED;
         { #[message] struct A { #[tag(1)] x: u32 } } A, { #[message] struct A { #[tag(1)] x: String } } A => "the wire formats differ";
-        { #[message] struct A { x: String, y: u32 } } A, { #[message] struct A { #[not_sent] x: String, y: u32 } } A => ACCEPTED;
+        { #[message] struct A { x: String, y: u32 } } A, { #[message] struct A { #[not_sent] x: String, y: u32 } } A => "nobody has sent";
+        { #[message] struct A { x: Option<String>, y: u32 } } A, { #[message] struct A { #[not_sent] x: String, y: u32 } } A => ACCEPTED;
+    }
+}
+
+#[test]
+fn another_name_needs_a_declaration_or_two_stated_numbers() {
+    check! {
+        { #[message] struct A { keep: bool } } A, { #[message] struct A { wipe: bool } } A
+            => "`A.keep: bool = 1` and the server has `A.wipe: bool = 1`: the names differ, so a value could arrive with another meaning; write `#[renamed_from(";
+        { #[message] struct User { id: u64 } } User, { #[message] struct Quota { bytes: u64 } } Quota => "the names differ";
+        { #[message] enum A { Keep } } A, { #[message] enum A { Wipe } } A => "the names differ";
+        { #[message] enum A { Keep(u8) } } A, { #[message] enum A { Wipe(u8) } } A => "the names differ";
+        { #[message] enum A { V { x: u8 } } } A, { #[message] enum A { V { y: u8 } } } A => "`A.V.x: uint32 = 1`";
+        { #[message] struct A { x: u8, y: u8 } } A, { #[message] struct B(u8, u8); } B => "the names differ";
+        { #[message] struct A { x: u8 } } A, { #[message] struct A { #[renamed_from("w")] y: u8 } } A => "the names differ";
+        { #[message] struct A { r#type: u8 } } A, { #[message] struct A { #[renamed_from("w", "type")] y: u8 } } A => ACCEPTED;
+        { #[message] struct A { #[renamed_from("y")] x: u8 } } A, { #[message] struct A { _y: u8 } } A => ACCEPTED;
+        { #[message] enum A { HTTPServer } } A, { #[message] enum B { #[renamed_from("HTTPServer")] Web } } B => ACCEPTED;
+        { #[message] enum A { Put(u8) } } A, { #[message] enum A { #[renamed_from("Put")] Store(u8) } } A => ACCEPTED;
+        { #[message] struct A { x: Option<u8> } } A, { #[message] struct A { #[tag(2)] #[renamed_from("x")] y: Option<u8> } } A => "its value is lost";
+    }
+}
+
+#[test]
+fn a_missing_field_needs_an_option_or_a_declared_default() {
+    check! {
+        { #[message] struct A { x: u8, y: u8 } } A, { #[message] struct A { x: u8 } } A
+            => "the client has `A.y: uint32 = 2` and the server has no such field: the receiver would read a value that nobody has sent";
+        { #[message] struct A { x: u8, y: Vec<String> } } A, { #[message] struct A { x: u8 } } A => "`#[empty_if_missing]`";
+        { #[message] struct A { x: u8, y: HashMap<u8, u8> } } A, { #[message] struct A { x: u8 } } A => "nobody has sent";
+        { #[message] struct A { x: u8, y: Duration } } A, { #[message] #[reserved(2)] struct A { x: u8 } } A => "nobody has sent";
+        { #[message] enum A { U(u8), V { x: u8 } } } Vec<A>, { #[message] enum A { U(u8), V } } Vec<A> => "nobody has sent";
+        {} u64, {} () => "nobody has sent";
+        { #[message] struct A { x: u8 } } A, { #[message] struct A { x: u8, y: u8 } } A => ACCEPTED;
+        { #[message] struct A { x: u8, y: Option<u8>, z: (), #[empty_if_missing] n: u8 } } A, { #[message] struct A { x: u8 } } A => ACCEPTED;
+        { #[message] struct A { x: u8, #[convert(serde)] y: Option<u8> } } A, { #[message] struct A { x: u8 } } A => ACCEPTED;
+        { #[message] struct A { x: u8, #[convert(serde)] y: Vec<u8> } } A, { #[message] struct A { x: u8 } } A => "nobody has sent";
+        { #[message] struct A { #[tag(1)] x: u8 } } A, { #[message] struct A { #[tag(1)] x: Option<u8> } } A => "`#[empty_if_missing]`";
+        { #[message] struct A { #[empty_if_missing] x: u8 } } A, { #[message] struct A { x: Option<u8> } } A => ACCEPTED;
+        {} prost_types::Any, { #[message] struct A { type_url: String } } A => ACCEPTED;
     }
 }
 

@@ -75,9 +75,9 @@ macro_rules! version {
 }
 
 version!(old, File { size: u64, age: u64 }, Note { pub(crate) text: String, pub(crate) count: u32 });
-version!(new, File { age: u64, size: u64 }, Note { pub(crate) text: String, pub(crate) total: u64, author: Option<String> });
+version!(new, File { age: u64, size: u64 }, Note { pub(crate) text: String, #[renamed_from("count")] pub(crate) total: u64, author: Option<String> });
 // The same fingerprint as `old`, so that postcard would be chosen.
-version!(swapped, File { age: u64, size: u64 }, Note { pub(crate) text: String, pub(crate) total: u32 });
+version!(swapped, File { age: u64, size: u64 }, Note { pub(crate) text: String, #[renamed_from("count")] pub(crate) total: u32 });
 
 /// Records the handlers that have run.
 #[derive(Clone, Default)]

@@ -4,8 +4,8 @@ use std::any::Any;
 
 use blixard_harness::net::soon;
 use blixard_rpc::{
-    Channel, Context, Layer as _, Memory, Relay, Router, Streaming, call::Peer, codec::Codec,
-    connect, middleware::Retry, peers::ConnectedPeers, serve,
+    Channel, Context, Layer as _, Memory, Peer, Relay, Router, Streaming, codec::Codec, connect,
+    middleware::Retry, peers::ConnectedPeers, serve,
 };
 
 use super::service::{
@@ -22,6 +22,7 @@ macro_rules! ways {
             $(#[tokio::test]
             async fn $way() {
                 super::check(super::$way).await;
+                super::super::gaps::check_shapes(super::$way).await;
             })*
         }
     };

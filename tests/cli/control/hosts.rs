@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use blixard_harness::{lab, tools::installed};
-use blixard_node::{control::Placed, status::Admin};
+use blixard_node::{admin::status::Admin, control::Placed};
 use tokio::time::{sleep, timeout};
 
 use super::{Cluster, manual};
@@ -53,7 +53,9 @@ async fn machines_outlive_their_hosts() {
     cluster
         .says(&format!("{CREATE} web"), 1, "node 3 has a machine")
         .await;
-    cluster.says("member rm 3", 1, "cache, old, web").await;
+    cluster
+        .says("member rm 3", 1, "cache, the machine old, the machine web")
+        .await;
     cluster
         .says("member rm 2", 1, "only copy of the image base")
         .await;
@@ -61,19 +63,22 @@ async fn machines_outlive_their_hosts() {
     cluster
         .says(
             "node backup c/admin partial.tar",
-            0,
+            1,
             "the node does not answer",
         )
         .await;
-    let page = cluster
-        .ok("curl -s $(grep ^metrics c/node-2/node.toml | cut -d'\"' -f2)/page.json")
-        .await;
+    let page = cluster.ok(&page_of(2)).await;
     assert!(
         page.contains("unreachable") && page.contains("node 3 does not answer"),
         "{page}"
     );
 
+    cluster.says("member lost 3", 1, "add --yes").await;
     cluster.says(lost, 0, "web is lost").await;
+    cluster
+        .says(&format!("{CREATE} web"), 1, "web is lost")
+        .await;
+    cluster.says("vm delete old", 1, "add --yes").await;
     // Node 1 would fetch the base image, but the rest of the test retires node 2.
     cluster
         .says(&format!("{from_backup} -n 2"), 0, "since the backup")
@@ -93,7 +98,7 @@ async fn machines_outlive_their_hosts() {
         .await;
 
     let [drain, remove] = manual("retire");
-    cluster.says(remove, 1, "cache, web").await;
+    cluster.says(remove, 1, "cache, the machine web").await;
     cluster.says("vm stop web --force", 0, "node 2").await;
     cluster
         .says(&format!("{CREATE} live -n 2 --start"), 0, "running")
@@ -127,7 +132,12 @@ async fn duplicate_names_are_adopted_and_machines_need_no_quorum() {
             .await;
     }
     cluster.form().await;
-    cluster.until("curl -s $(grep ^metrics c/node-1/node.toml | cut -d'\"' -f2)/page.json | grep 'web.*created.*\"2\"].*members'").await;
+    cluster
+        .until(&format!(
+            "{} | grep 'web.*created.*\"2\"].*members'",
+            page_of(1)
+        ))
+        .await;
     cluster.says("vm move web 1 -n 2", 1, "web").await;
     cluster
         .says("vm show web", 2, "choose one with --node")
@@ -160,7 +170,7 @@ async fn a_removed_node_stops_its_copy_and_a_namesake_is_not_restored() {
     let runs = format!("grep -q qemu /proc/{}/cmdline", web["process"]["pid"]);
     cluster.ok("cp c/admin/members before").await;
     cluster
-        .says("member rm 2 --force", 0, "keeps the machines web")
+        .says("member rm 2 --force", 0, "keeps the machine web")
         .await;
     cluster
         .until(&format!("grep 'was removed' 2.log && {runs}"))
@@ -172,7 +182,7 @@ async fn a_removed_node_stops_its_copy_and_a_namesake_is_not_restored() {
             .await;
     }
     cluster.ok("cp before c/admin/members").await;
-    cluster.says("member lost 2", 0, "web is lost").await;
+    cluster.says("member lost 2 --yes", 0, "web is lost").await;
     cluster.until(&format!("! {runs}")).await;
     cluster
         .says("vm recreate web --backup old.tar", 1, "another one")
@@ -226,7 +236,7 @@ async fn a_recreated_machine_keeps_the_hardware_that_its_new_node_supports() {
     timeout(Duration::from_secs(60), published).await.unwrap();
     admin.close().await;
     cluster
-        .ok("blixard member rm 2 --force && blixard member lost 2")
+        .ok("blixard member rm 2 --force && blixard member lost 2 --yes")
         .await;
 
     for (name, before, after) in machines {
@@ -236,4 +246,11 @@ async fn a_recreated_machine_keeps_the_hardware_that_its_new_node_supports() {
         let shown = cluster.ok(&format!("blixard vm show {name}")).await;
         assert!(shown.contains(after) && shown.contains("qemu64"), "{shown}");
     }
+}
+
+/// Returns a command that prints the content of a node's status page.
+fn page_of(id: u64) -> String {
+    format!(
+        "link=$(blixard node page -n {id} | cut -d' ' -f3) && curl -sH \"Authorization: Bearer ${{link#*#}}\" ${{link%#*}}page.json"
+    )
 }

@@ -34,7 +34,7 @@ async fn a_grown_cluster_changes_its_first_node_an_address_and_its_authority() {
     cluster.ok("rm -r c/node-1/data").await;
     cluster.up(1).await;
     cluster
-        .until("blixard member replace 1 && blixard kv get a -n 1")
+        .until("blixard member replace 1 --yes && blixard kv get a -n 1")
         .await;
 
     let address = "member address 2 --host 127.0.42.9";
@@ -124,7 +124,7 @@ async fn the_successor_of_a_lost_node_gets_the_relays() {
     cluster.until("blixard member lead 1").await;
     cluster.kill(3).await;
     cluster
-        .until("blixard member replace 3 | grep -oP 'join \\K\\S+(?= FOLDER)' >token")
+        .until("blixard member replace 3 --yes | grep -oP 'join \\K\\S+(?= FOLDER)' >token")
         .await;
     cluster
         .ok("rm -r c/node-3 && blixard node join @token c/node-3 --listen 127.0.42.9 --port 7490")

@@ -9,6 +9,7 @@ mod sequences;
 mod site;
 mod storage;
 mod transports;
+mod trash;
 
 use std::{
     collections::BTreeMap,

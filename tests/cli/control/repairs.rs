@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use blixard_harness::{lab, tools::installed};
 use blixard_node::{
+    admin::status::Admin,
     control::{Control as _, ControlClient},
     replica::api::{Node as _, NodeClient},
-    status::Admin,
 };
 use blixard_rpc::Context;
 use blixard_services::cluster::{ClusterAdmin as _, ClusterAdminClient};
@@ -37,19 +37,23 @@ async fn a_node_without_its_data_is_not_believed() {
         .await;
     site.says("vm move web 3", 1, "did not move").await;
     site.says("member drain 3", 1, "has lost its data").await;
-    site.says("member rm 3", 1, "has the machines db").await;
-    site.says("node backup c/admin b.tar", 0, "node 3: the machine db")
-        .await;
-    site.says("node verify b.tar", 0, "partial").await;
+    site.says("member rm 3", 1, "the machine db").await;
+    site.says(
+        "node backup c/admin b.tar --allow-partial",
+        0,
+        "node 3: the machine db",
+    )
+    .await;
+    site.says("node verify b.tar", 1, "partial").await;
 
     // The replacement is a mistake, and can be taken back.
-    site.until("blixard member replace 3 | grep 'db is lost'")
+    site.until("blixard member replace 3 --yes | grep 'db is lost'")
         .await;
     site.says("vm ls", 0, "lost with node 3").await;
     site.swap_disk(3, false).await;
     site.until("grep 'declared lost' 3.log").await;
     site.says("node status", 1, "member replace 3").await;
-    site.until("blixard member replace 3 && blixard vm start db && blixard node status")
+    site.until("blixard member replace 3 --yes && blixard vm start db && blixard node status")
         .await;
     assert!(site.disk(&db, "read", 7).await);
 }
@@ -64,7 +68,7 @@ async fn a_node_with_a_damaged_log_keeps_its_machines() {
     site.ok("mv c/node-3/data/raft damaged").await;
     site.up(3).await;
     site.until("grep 'has lost its data' 3.log").await;
-    site.until("blixard member replace 3").await;
+    site.until("blixard member replace 3 --yes").await;
     site.until("blixard node status && blixard vm ls | grep 'db .*running'")
         .await;
     assert!(site.disk(&db, "read", 7).await);
@@ -138,10 +142,10 @@ async fn the_cluster_guards_a_host_that_only_the_administrator_misses() {
     )
     .await;
     hide(3);
-    site.says("member lost 3", 1, "node 3 answers").await;
+    site.says("member lost 3 --yes", 1, "node 3 answers").await;
     // Now only node 2 reaches it.
     lab::run("nft add rule t between iif to1 oif to3 drop");
-    site.says("member lost 3", 1, "node 3 answers").await;
+    site.says("member lost 3 --yes", 1, "node 3 answers").await;
     assert_eq!(site.guests(3).await, ["db"]);
 }
 
@@ -176,12 +180,18 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
     site.says(beside, 1, "no machine was overwritten").await;
 
     site.power_off(3).await;
-    site.until("blixard member lost 3").await;
+    site.until("blixard member lost 3 --yes").await;
     for command in [
         "vm recreate shop",
         "vm restore shop --backup backup.tar --as copy",
     ] {
-        for options in ["", "-n 1", "--disk disk.raw"] {
+        // Only the backup has the disk.
+        let lacking = if command.contains("--backup") {
+            &[][..]
+        } else {
+            &["", "-n 1"]
+        };
+        for options in lacking.iter().chain(&["--disk disk.raw"]) {
             site.says(&format!("{command} {options}"), 1, "--node ID --disk")
                 .await;
         }
@@ -192,6 +202,13 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
         )
         .await;
     }
+    site.says(
+        "vm restore shop --backup backup.tar --as copy -n 1",
+        0,
+        "stopped",
+    )
+    .await;
+    site.says("vm show copy", 0, "copy-disk.raw").await;
     site.says("vm restore web --backup backup.tar --as shop", 1, "in use")
         .await;
     site.says(
@@ -203,7 +220,8 @@ async fn a_restore_overwrites_nothing_and_attaches_only_chosen_files() {
 
     let restore = "node restore backup.tar other/node-1.toml --machines-only";
     site.ok("blixard node init other 1 && echo other >other/images/disk.raw && truncate -s 1M other/images/disk.raw").await;
-    site.says(restore, 1, "another host").await;
+    site.says(restore, 1, "in whose place is another file")
+        .await;
     for remedy in ["rm", "cp c/node-1/images/disk.raw"] {
         site.ok(&format!(
             "{remedy} other/images/disk.raw && blixard {restore} && rm -r other/1/data"
@@ -316,8 +334,9 @@ async fn a_lost_majority_stops_its_machines_and_its_writes() {
     site.ok("cd c/node-1 && blixard node recover --force node.toml")
         .await;
     site.up(1).await;
-    site.until("blixard member ls | grep leader").await;
-    site.ok("blixard member lost 2 && blixard member lost 3 && blixard vm recreate web --start")
+    site.until("blixard member ls --allow-partial | grep leader")
+        .await;
+    site.ok("blixard member lost 2 --yes && blixard member lost 3 --yes && blixard vm recreate web --start")
         .await;
     reconnect();
     site.until("grep 'was removed' 2.log && grep 'declared lost' 3.log && [ $(ip netns pids h3 | wc -l) = 1 ]").await;
@@ -383,7 +402,8 @@ async fn a_cluster_survives_new_addresses_and_the_loss_of_its_administrator() {
         .await;
     // The cluster still lists the old address of a node that does not answer.
     site.kill(3).await;
-    site.until("blixard member ls | grep leader").await;
+    site.until("blixard member ls --allow-partial | grep leader")
+        .await;
     site.ok("grep 10.42.3.9 c/admin/members").await;
     site.up(3).await;
     for line in advice.lines().filter(|it| it.starts_with("  blixard")) {
@@ -420,7 +440,7 @@ async fn a_removed_node_falls_silent_and_returns_at_its_repaired_address() {
     for id in [1, 2] {
         site.restart(id, "true").await;
     }
-    site.until("blixard member rm 3").await;
+    site.until("blixard member rm 3 --force").await;
     site.up(3).await;
     site.until("grep 'was removed from its cluster' 3.log")
         .await;

@@ -23,13 +23,19 @@ pub(super) struct Site(Cluster);
 impl Site {
     /// Forms a cluster that node 1 leads. Returns `None` outside of the lab.
     pub(super) async fn new(count: u64) -> Option<Self> {
+        Self::with(count, "true").await
+    }
+
+    /// Like `new`, with a script that changes the files before the nodes start.
+    pub(super) async fn with(count: u64, script: &str) -> Option<Self> {
         if !installed("qemu-system-x86_64") || !lab::enter() {
             return None;
         }
         let mut user = User::new();
         let hosts =
             String::from_iter((1..=count).map(|id| format!(" --host node-{id}=10.42.{id}.2")));
-        user.ok(&format!("blixard node init c{hosts}")).await;
+        user.ok(&format!("blixard node init c{hosts} && {script}"))
+            .await;
         user.set("BLIXARD_CLUSTER", "c/admin");
         lab::run(
             "nft 'table t { chain between { type filter hook forward priority 0; }; \

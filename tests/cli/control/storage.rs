@@ -1,7 +1,6 @@
 //! Disks and records that do not match, commands that are killed, and clusters from before a recovery.
 
 use blixard_harness::{lab, tools::installed};
-use blixard_node::admin::status;
 
 use super::site::{CREATE, Site, cut, path_of, reconnect};
 
@@ -25,14 +24,11 @@ async fn no_step_takes_another_file_for_a_disk() {
         for command in ["vm start db", "vm move db 2", "vm snapshot create db s"] {
             site.says(command, 1, why).await;
         }
-        site.says("node backup -C c/admin $RANDOM.tar", 0, "a lost disk")
+        site.says("node backup -C c/admin $RANDOM.tar", 1, "a lost disk")
             .await;
     }
     site.until("! blixard node status >status && grep 'vm adopt db' status")
         .await;
-    // The program `node` has a status command of its own.
-    let sick = status::print(&site.path("c/admin")).await.unwrap_err();
-    assert!(sick.to_string().contains("do not serve"), "{sick}");
     site.ok(&format!(
         "blixard vm adopt db && blixard vm snapshot create db s && cp real {disk}"
     ))
@@ -64,7 +60,8 @@ async fn no_step_takes_another_file_for_a_disk() {
             .await
     );
     site.ok("blixard vm stop db --force").await;
-    site.says("vm delete db", 0, "deletes the disks").await;
+    site.says("vm delete db", 1, "the disks and snapshots of db")
+        .await;
 }
 
 #[tokio::test]
@@ -116,7 +113,7 @@ async fn guests_and_images_are_neither_doubled_nor_given_up_in_silence() {
     assert_eq!(site.guests(1).await.len(), 2);
 
     site.ok("rm c/node-1/images/later.raw").await;
-    site.says("vm stop old", 1, "only copy of its deleted disk")
+    site.says("vm stop old", 1, "later.raw of old, which was deleted")
         .await;
 
     site.write("c/node-2/images/golden.raw", [1; 4096]);
@@ -127,8 +124,7 @@ async fn guests_and_images_are_neither_doubled_nor_given_up_in_silence() {
         .await;
     site.until("blixard member lead 1").await;
     site.ok("mount -t tmpfs none c/node-2/data/run").await;
-    site.says("member rm 2", 1, "does not list its images")
-        .await;
+    site.says("member rm 2", 1, "cannot be listed").await;
     site.says("member drain 2", 1, "may have machines without")
         .await;
     site.ok("umount -l c/node-2/data/run").await;
@@ -214,6 +210,5 @@ async fn a_killed_restore_does_not_start_and_can_be_repeated() {
         )).await;
     }
     site.up(1).await;
-    site.until("blixard image share base base.raw && blixard vm start db")
-        .await;
+    site.until("blixard vm start db").await;
 }

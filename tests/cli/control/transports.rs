@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use blixard_harness::lab;
 use blixard_node::{
-    kv::{Kv as _, KvClient},
-    status::Admin,
+    admin::status::Admin,
+    store::kv::{Kv as _, KvClient},
 };
 use blixard_rpc::Context;
 use tokio::{sync::watch, task::JoinSet, time::sleep};

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use blixard_harness::seed::Seed;
-use blixard_raft_cluster::{api::Node as _, show::elected};
+use blixard_node::replica::api::Node as _;
+use blixard_raft_cluster::show::elected;
 use blixard_rpc::{
     CallOptions, Channel, Pool,
-    transport::iroh::{IrohConnector, SecretKey, bind, presets},
+    transport::iroh::{IrohConnector, bind, presets},
 };
 use blixard_services::node::{NodeHealth as _, NodeHealthClient};
 use tokio::time::timeout;
@@ -113,7 +114,8 @@ impl Cluster<'_> {
 
     /// Waits until the reason in the health of a node meets a condition, and returns the reason.
     pub(crate) async fn reason(&self, node: u64, holds: impl Fn(&str) -> bool) -> String {
-        let endpoint = bind(presets::Minimal, SecretKey::generate()).await.unwrap();
+        let key = self.layout.client_secret().unwrap();
+        let endpoint = bind(presets::Minimal, key).await.unwrap();
         let pool = Pool::new(IrohConnector::new(endpoint));
         let member = self.layout.member(node).unwrap();
         let health = NodeHealthClient::new(match &self.admin {

@@ -10,18 +10,17 @@ use std::{
 };
 
 use blixard_harness::{folder::Folder, seed::Seed};
-use blixard_node::{
+use blixard_node::admin::{
     init::init,
     join::join,
     member, recover,
     status::{self, Admin},
 };
-use blixard_raft_cluster::{
-    api::{Node as _, NodeClient},
-    client::Client,
+use blixard_node::{
     layout::Layout,
-    process::Processes,
+    replica::api::{Node as _, NodeClient},
 };
+use blixard_raft_cluster::{client::Client, process::Processes};
 use blixard_rpc::{Code, runner::Prefer};
 use blixard_services::{
     cluster::{ClusterAdmin as _, NewToken, PeerRole},
@@ -97,7 +96,7 @@ async fn commands_do_not_believe_an_old_copy_of_the_first_node() {
     cluster.start_all(&[1]).await;
     cluster.check_founder_waits().await;
     let folder = cluster.layout.folder();
-    member::list(folder, false).await.unwrap();
+    member::list(folder, false, true).await.unwrap();
     assert_eq!(Layout::open(folder).unwrap().members.len(), 3);
 }
 
@@ -140,7 +139,7 @@ impl Cluster<'_> {
                 cluster.join(id).await;
             }
             while cluster.layout.members.len() < 3 {
-                member::list(&folder, false).await.unwrap();
+                member::list(&folder, false, true).await.unwrap();
                 cluster.layout = Layout::open(&folder).unwrap();
             }
             (cluster.admin, cluster.client) = connect(&folder).await;

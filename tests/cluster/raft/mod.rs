@@ -29,11 +29,13 @@ use std::{
 };
 
 use blixard_harness::{folder::Folder, seed::Seed};
-use blixard_node::status::Admin;
-use blixard_raft_cluster::{
-    api::{Node, NodeStatus},
-    client::Client,
+use blixard_node::admin::status::Admin;
+use blixard_node::{
     layout::Layout,
+    replica::api::{Node, NodeStatus},
+};
+use blixard_raft_cluster::{
+    client::Client,
     load::Load,
     process::Processes,
     show::{applied, check, elected},

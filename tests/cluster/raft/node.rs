@@ -9,7 +9,7 @@ use std::{
 use blixard_raft_cluster::node;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() -> Result<(), node::Failure> {
+async fn main() -> Result<(), blixard_node::Failure> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [folder, id] = &arguments[..] else {
         return Err("usage: raft_node <FOLDER> <ID>".into());

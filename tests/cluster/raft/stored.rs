@@ -3,15 +3,14 @@
 use std::{fs, path::Path, sync::Arc};
 
 use blixard_harness::{folder::Folder, net::endpoint, tools::root};
+use blixard_node::replica::{Command, Kv};
 use blixard_node::{
+    admin::{init::init, status::Admin},
+    backup::restore,
     control::{Control as _, ControlClient},
-    init::init,
-    kv::{Kv as _, KvClient},
     node::Node,
-    restore,
-    status::Admin,
+    store::kv::{Kv as _, KvClient},
 };
-use blixard_raft_cluster::kv::{Command, Kv};
 use blixard_raft_transport::{
     Network, Transport, TransportConfig,
     openraft::{
@@ -207,9 +206,16 @@ async fn the_identity_and_the_backup_of_format_1_open_completely() {
 
     init(&new, 1).unwrap();
     let file = new.join("node-1.toml");
-    restore::run(&old.join("backup.tar"), &file, false)
-        .await
-        .unwrap();
+    restore::run(
+        &old.join("backup.tar"),
+        &file,
+        restore::Options {
+            allow_partial: true,
+            ..Default::default()
+        },
+    )
+    .await
+    .unwrap();
     let node = Node::start(&file).await.unwrap();
     let admin = Admin::of(&new).await.unwrap();
     let (kv, cx) = (
@@ -330,7 +336,7 @@ async fn a_backup_of_the_fourth_release_recognises_its_disk() {
     let (archive, file) = (old.join("backup.tar"), new.join("node-1.toml"));
     for (line, is_own) in [("junk\n", false), ("disk\n", true)] {
         fs::write(new.join("images/web.raw"), &line.repeat(20_000)[..65_536]).unwrap();
-        let result = restore::run(&archive, &file, false).await;
+        let result = restore::run(&archive, &file, restore::Options::default()).await;
         assert_eq!(result.is_ok(), is_own, "{result:?}");
     }
 }
@@ -355,7 +361,9 @@ async fn stored_bridges_descriptions_and_labels_keep_their_meaning() {
     let [label, away] = ["images/.blixard-folder", "away"].map(|it| folder.path().join(it));
     fs::rename(&label, &away).unwrap();
     let node = Node::start(&file).await.unwrap();
-    blixard_node::status::begin(folder.path()).await.unwrap();
+    blixard_node::admin::status::begin(folder.path())
+        .await
+        .unwrap();
     let admin = Admin::of(folder.path()).await.unwrap();
     let channel = || admin.channels[&1].clone();
     let (vms, control) = (VmsClient::new(channel()), ControlClient::new(channel()));
@@ -383,7 +391,9 @@ async fn stored_marks_of_a_restore_and_a_recovery_are_obeyed() {
     fs::remove_file(path("1/data/restoring")).unwrap();
 
     let node = Node::start(&file).await.unwrap();
-    blixard_node::status::begin(folder.path()).await.unwrap();
+    blixard_node::admin::status::begin(folder.path())
+        .await
+        .unwrap();
     fs::rename(path("recovered/generation"), path("generation")).unwrap();
     let admin = Admin::of(folder.path()).await.unwrap();
     let refusal = admin.machines(None).await.unwrap_err();

@@ -3,13 +3,13 @@
 use std::{process::Stdio, time::Duration};
 
 use blixard_harness::folder::Folder;
-use blixard_node::{
+use blixard_node::admin::{
     init,
     status::{self, Admin},
 };
-use blixard_raft_cluster::{
-    api::{KvError, Node as _, NodeClient},
-    process::READY,
+use blixard_node::{
+    READY,
+    replica::api::{KvError, Node as _, NodeClient},
 };
 use blixard_rpc::{CallOptions, Code};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};

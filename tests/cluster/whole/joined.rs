@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
 use blixard_harness::folder::Folder;
-use blixard_node::{files, join::join, status::Admin};
-use blixard_raft_cluster::{layout::Layout, load::Load, process::Processes, show::check};
+use blixard_node::admin::{files, join::join, status::Admin};
+use blixard_node::layout::Layout;
+use blixard_raft_cluster::{load::Load, process::Processes, show::check};
 use blixard_rpc::{
     Channel, Code, Pool,
     transport::iroh::{IrohConnector, bind, presets},
@@ -172,8 +173,8 @@ impl Cluster {
         }
         files.retain(|path, _| {
             let name = path.file_name().unwrap().to_string_lossy();
-            let name = name.replace(char::is_numeric, "");
-            name != "secret.folder" && name != "secret..new"
+            // Each node keeps notes beside its key.
+            !name.starts_with("secret.")
         });
         files
     }

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use blixard_raft_cluster::{
-    api::{KvError, Node as _},
-    show::elected,
-};
+use blixard_node::replica::api::{KvError, Node as _};
+use blixard_raft_cluster::show::elected;
 use blixard_rpc::{CallOptions, Code};
 
 use super::{Cluster, patiently};

@@ -13,19 +13,19 @@ mod refused;
 mod restored;
 mod revoked;
 mod started;
+mod stored;
 mod tokens;
 mod upgraded;
 
-use std::{fs, path::PathBuf, sync::Arc, time::Duration};
+use std::{env, fs, path::PathBuf, sync::Arc, time::Duration};
 
 use blixard_harness::{folder::Folder, tools::root};
-use blixard_node::{
+use blixard_node::admin::{
     init,
     status::{self, Admin},
 };
-use blixard_raft_cluster::{
-    api::NodeClient, client::Client, layout::Layout, process::Processes, show::elected,
-};
+use blixard_node::{layout::Layout, replica::api::NodeClient};
+use blixard_raft_cluster::{client::Client, process::Processes, show::elected};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -54,19 +54,21 @@ impl Cluster {
             let text = fs::read_to_string(&file).unwrap();
             fs::write(file, change(text)).unwrap();
         }
-        Self::form(folder, vec![env!("CARGO_BIN_EXE_whole_node").to_owned()]).await
+        Self::form(folder, current_node()).await
     }
 
     /// Starts the nodes in a folder with this command, and forms a cluster from them.
     async fn form(folder: Folder, command: Vec<String>) -> Self {
         let guest = root().join("services/guest/nano.elf");
         fs::copy(guest, folder.path().join("images/nano.elf")).unwrap();
-        let layout = Layout::open(folder.path()).unwrap();
-        let mut processes = Processes::new(command);
-        for member in &layout.members {
-            processes.start(&layout, member.id).await.unwrap();
-        }
+        let processes = start_nodes(&folder, command).await;
         status::begin(folder.path()).await.unwrap();
+        Self::connect(folder, processes).await
+    }
+
+    /// Waits until the running nodes have a leader.
+    async fn connect(folder: Folder, processes: Processes) -> Self {
+        let layout = Layout::open(folder.path()).unwrap();
         let admin = Admin::of(folder.path()).await.unwrap();
         let nodes = admin.channels.iter();
         let nodes = nodes.map(|(id, channel)| (*id, NodeClient::new(channel.clone())));
@@ -125,6 +127,28 @@ impl Cluster {
         };
         patiently(read).await;
     }
+}
+
+/// Starts all nodes in a folder with this command.
+async fn start_nodes(folder: &Folder, command: Vec<String>) -> Processes {
+    let layout = Layout::open(folder.path()).unwrap();
+    let mut processes = Processes::new(command);
+    for member in &layout.members {
+        processes.start(&layout, member.id).await.unwrap();
+    }
+    processes
+}
+
+/// Returns the command of a current node. `Processes` appends the folder and the id.
+fn current_node() -> Vec<String> {
+    vec![env!("CARGO_BIN_EXE_whole_node").to_owned()]
+}
+
+/// Returns the same command for a released node.
+fn released_node() -> Vec<String> {
+    let program = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
+    let run = "exec \"$0\" run \"$1/node-$2.toml\"";
+    ["sh", "-c", run, &program].map(str::to_owned).to_vec()
 }
 
 /// Returns an HTTP response.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blixard_node::recover;
+use blixard_node::admin::recover;
 use blixard_services::cluster::{ClusterAdmin, ClusterAdminClient};
 
 use super::{Cluster, patiently};

@@ -4,7 +4,7 @@ use std::{os::unix::fs::PermissionsExt as _, path::Path};
 
 use blixard_harness::folder::Folder;
 use blixard_node::config::NodeConfig;
-use blixard_raft_cluster::layout::Layout;
+use blixard_node::layout::Layout;
 use blixard_rpc::{
     Channel, Code, Pool,
     transport::iroh::{IrohConnector, SecretKey, bind, presets},

@@ -4,18 +4,17 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use blixard_harness::{folder::Folder, tools::installed};
 use blixard_node::{
-    backup::{self, Nodes},
-    restore,
-    status::Admin,
+    admin::status::Admin,
+    backup::{
+        self, Nodes,
+        restore::{self, Options},
+    },
 };
-use blixard_raft_cluster::{
-    api::{Node as _, NodeClient},
-    client::Client,
+use blixard_node::{
     layout::Layout,
-    load::Load,
-    process::Processes,
-    show::check,
+    replica::api::{Node as _, NodeClient},
 };
+use blixard_raft_cluster::{client::Client, load::Load, process::Processes, show::check};
 use blixard_services::{
     cluster::{ClusterAdmin as _, ClusterAdminClient, NewMember},
     image::{ImageFormat, Images as _, ImagesClient},
@@ -37,13 +36,21 @@ async fn a_backup_becomes_a_new_cluster() {
     patiently(cluster.client.put("value", "backup")).await;
     let load = Load::start(&cluster.client, 2, 20);
     let unknown = Nodes::Some(BTreeSet::from([4]));
-    let failed = backup::create(cluster.folder.path(), &file, &unknown, backup::DEFAULT_RATE).await;
+    let failed = backup::create(
+        cluster.folder.path(),
+        &file,
+        &unknown,
+        backup::DEFAULT_RATE,
+        false,
+    )
+    .await;
     assert!(failed.unwrap_err().to_string().contains("has no node 4"));
     patiently(backup::create(
         cluster.folder.path(),
         &file,
         &Nodes::All,
         backup::DEFAULT_RATE,
+        false,
     ))
     .await
     .unwrap();
@@ -53,21 +60,21 @@ async fn a_backup_becomes_a_new_cluster() {
         .unwrap();
     patiently(cluster.client.put("value", "later")).await;
     assert_eq!(fs::read_dir(archives.path()).unwrap().count(), 1);
-    backup::verify(&file).unwrap();
+    backup::verify(&file, false).unwrap();
 
     // Nothing is restored over existing data, or from a damaged backup.
-    let error = patiently(restore::run(&file, &cluster.file(1), false))
+    let error = patiently(restore::run(&file, &cluster.file(1), Options::default()))
         .await
         .unwrap_err();
     assert!(error.to_string().contains("contains data"), "{error}");
     let folder = Folder::new("restored");
-    blixard_node::init::init(folder.path(), 3).unwrap();
+    blixard_node::admin::init::init(folder.path(), 3).unwrap();
     let configuration = folder.path().join("node-1.toml");
     let text = fs::read_to_string(&configuration).unwrap();
     let damaged = archives.path().join("damaged.tar");
     let whole = fs::read(&file).unwrap();
     fs::write(&damaged, &whole[..whole.len() / 2]).unwrap();
-    let error = patiently(restore::run(&damaged, &configuration, false))
+    let error = patiently(restore::run(&damaged, &configuration, Options::default()))
         .await
         .unwrap_err();
     assert!(
@@ -80,7 +87,7 @@ async fn a_backup_becomes_a_new_cluster() {
     assert_eq!(fs::read_to_string(&configuration).unwrap(), text);
 
     // The first node gets the data, and the others join it.
-    patiently(restore::run(&file, &configuration, false))
+    patiently(restore::run(&file, &configuration, Options::default()))
         .await
         .unwrap();
     let mut processes = Processes::new(vec![env!("CARGO_BIN_EXE_whole_node").to_owned()]);
@@ -108,7 +115,7 @@ async fn a_backup_becomes_a_new_cluster() {
 
     // A second cluster must not begin beside the running one.
     fs::remove_dir_all(&data).unwrap();
-    let running = patiently(restore::run(&file, &configuration, false)).await;
+    let running = patiently(restore::run(&file, &configuration, Options::default())).await;
     let running = running.unwrap_err().to_string();
     assert!(running.contains("the nodes [2, 3] run"), "{running}");
 }
@@ -149,6 +156,7 @@ async fn a_lost_node_gets_its_machines_back() {
         &file,
         &Nodes::All,
         backup::DEFAULT_RATE,
+        false,
     ))
     .await
     .unwrap();
@@ -158,14 +166,21 @@ async fn a_lost_node_gets_its_machines_back() {
     until(&vms, VmState::Stopped).await;
     cluster.processes.kill(2).await.unwrap();
     fs::remove_dir_all(folder.join("2/data")).unwrap();
-    patiently(restore::run(&file, &cluster.file(2), true))
-        .await
-        .unwrap();
+    patiently(restore::run(
+        &file,
+        &cluster.file(2),
+        Options {
+            machines_only: true,
+            ..Options::default()
+        },
+    ))
+    .await
+    .unwrap();
     cluster.processes.start(&cluster.layout, 2).await.unwrap();
     let admin = cluster.admin.cluster().await.unwrap();
     assert!(patiently(admin.replace(2)).await.unwrap().changed);
     until(&vms, VmState::Stopped).await;
-    share().await;
+    // The base image comes from the backup.
     vms.start(web(), Change::default()).await.unwrap();
     until(&vms, VmState::Running).await;
 }

@@ -3,8 +3,8 @@
 use std::{fs, time::Duration};
 
 use blixard_harness::folder::Folder;
-use blixard_node::join::join;
-use blixard_raft_cluster::{api::Node as _, layout::Layout};
+use blixard_node::admin::join::join;
+use blixard_node::{layout::Layout, replica::api::Node as _};
 use blixard_rpc::{
     Channel, Code, Context, Layer as _, Pool,
     middleware::Retry,

@@ -9,8 +9,8 @@ use std::{
 };
 
 use blixard_harness::folder::Folder;
-use blixard_node::init;
-use blixard_raft_cluster::process::READY;
+use blixard_node::READY;
+use blixard_node::admin::init;
 use blixard_services::image::{ImageFormat, Images, ImagesClient};
 use rustix::{
     fs::OFlags,

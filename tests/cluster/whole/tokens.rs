@@ -6,13 +6,14 @@ use std::{
 };
 
 use blixard_harness::folder::Folder;
+use blixard_node::replica::api::{KvError, Node, NodeClient};
 use blixard_node::{
-    join::join,
-    status::Admin,
-    token::Token,
-    tokens::{Tokens as _, TokensClient},
+    admin::{join::join, status::Admin},
+    cluster::{
+        token::Token,
+        tokens::{Tokens as _, TokensClient},
+    },
 };
-use blixard_raft_cluster::api::{KvError, Node, NodeClient};
 use blixard_rpc::{
     Channel, Code, Context, Status,
     transport::iroh::{IrohConnector, SecretKey, bind, presets},

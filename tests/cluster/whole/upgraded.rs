@@ -6,24 +6,21 @@
 use std::{collections::BTreeMap, env, time::Duration};
 
 use blixard_harness::folder::Folder;
-use blixard_node::{
-    admin::transport,
-    control::{Control as _, ControlClient},
-};
+use blixard_node::control::{Control as _, ControlClient};
+use blixard_node::replica::api::Node as _;
 use blixard_raft_cluster::{
-    api::Node as _,
     load::Load,
     show::{applied, check, elected},
 };
-use blixard_rpc::{CallOptions, Code, Context, runner::Transport};
+use blixard_rpc::{CallOptions, Code, Context};
 use blixard_services::{
     image::{ImageFormat, ImageState, Images, ImagesClient, Provider},
     vm::{Change, VmState, Vms, VmsClient},
 };
-use blixard_system_tests::nano;
+
 use tokio::process::Command;
 
-use super::{Cluster, patiently};
+use super::{Cluster, current_node, patiently, released_node};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released node; `just upgrade` builds one"]
@@ -35,19 +32,15 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
         .arg(folder.path())
         .status();
     assert!(made.await.unwrap().success());
-    // `Processes` appends the folder and the id of the node.
-    let run = "exec \"$0\" run \"$1/node-$2.toml\"";
-    let old = ["sh", "-c", run, &released].map(str::to_owned).to_vec();
-    let new = vec![env!("CARGO_BIN_EXE_whole_node").to_owned()];
-    let mut cluster = Cluster::form(folder, old.clone()).await;
+    let mut cluster = Cluster::form(folder, released_node()).await;
 
     cluster.share_an_image().await;
-    // Nodes from before commit `c824683` have no list of machines, so the same name can exist on every node.
-    let has_control = cluster.has_control().await;
-    let has_maintenance = cluster.set_drained(false).await.is_ok();
-    let processes = cluster.start_machines(has_control).await;
+    let processes = cluster.start_machines().await;
     let load = Load::start(&cluster.client, 4, 100);
-    for (direction, command) in [("upgraded", new), ("downgraded", old)] {
+    for (direction, command) in [
+        ("upgraded", current_node()),
+        ("downgraded", released_node()),
+    ] {
         cluster.processes.set_command(command);
         for id in 1..=3 {
             let written = load.book().count();
@@ -59,8 +52,26 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
             cluster.processes.start(&cluster.layout, id).await.unwrap();
             cluster.has_everything(&processes).await;
             if direction == "upgraded" {
-                cluster.check_control(has_control || id == 3).await;
-                cluster.check_maintenance(has_maintenance || id == 3).await;
+                cluster.lists_all_machines().await;
+                // Node 1 stays drained, so that the released nodes open that record too.
+                cluster.drain(1).await;
+            }
+            if (direction, id) == ("upgraded", 1) {
+                // The guest that the released node has started changes to the node's own copy.
+                let files = format!("/proc/{}/fd", processes[&id].1);
+                let reads_source = || {
+                    std::fs::read_dir(&files).unwrap().any(|it| {
+                        std::fs::read_link(it.unwrap().path())
+                            .is_ok_and(|it| it.ends_with("disk.raw"))
+                    })
+                };
+                patiently(async {
+                    while reads_source() {
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                })
+                .await;
+                cluster.owns_the_image().await;
             }
             println!(
                 "node {id} was {direction}, {} writes",
@@ -76,36 +87,8 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
 }
 
 impl Cluster {
-    /// Returns whether the nodes replicate their transports and their list of machines.
-    async fn has_control(&self) -> bool {
-        let control = ControlClient::new(self.admin.channels[&1].clone()).with(patience());
-        let listed = async {
-            control
-                .machines(&Context::background(), None)
-                .await?
-                .collect()
-                .await
-        };
-        match listed.await {
-            Err(status) if status.code() == Code::Unimplemented => false,
-            listed => listed.map(|_| true).unwrap(),
-        }
-    }
-
-    /// Checks that a move names the old nodes, and that all machines are adopted in the end.
-    async fn check_control(&self, is_on_all_nodes: bool) {
-        if !is_on_all_nodes {
-            let wanted = transport::new_move(Transport::Iroh, &[], Duration::ZERO).unwrap();
-            let status = transport::run(&self.admin, &wanted, false, |_| ())
-                .await
-                .unwrap_err();
-            return assert!(
-                ["3", "upgrade"]
-                    .iter()
-                    .all(|it| status.message().contains(it)),
-                "{status}"
-            );
-        }
+    /// Waits until the list of the cluster has the machine of each node.
+    pub(super) async fn lists_all_machines(&self) {
         patiently(async {
             while self.admin.machines(None).await.unwrap().len() < 3 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -114,29 +97,15 @@ impl Cluster {
         .await;
     }
 
-    /// Checks that maintenance is refused until all nodes know it. Node 1 then stays drained, so that
-    /// the released nodes open that record too.
-    async fn check_maintenance(&self, is_on_all_nodes: bool) {
-        let expected = if is_on_all_nodes {
-            Ok(())
-        } else {
-            Err(Code::Unimplemented)
-        };
-        assert_eq!(self.set_drained(true).await, expected);
-    }
-
-    /// Asks the leader to begin or end the maintenance of node 1.
-    async fn set_drained(&self, is_drained: bool) -> Result<(), Code> {
+    /// Asks the leader to begin the maintenance of a node.
+    async fn drain(&self, id: u64) {
         patiently(async {
             loop {
                 let leader = elected(&self.client, None).await.unwrap();
                 let control = ControlClient::new(self.admin.channels[&leader].clone());
-                match control
-                    .set_drained(&Context::background(), 1, is_drained)
-                    .await
-                {
+                match control.set_drained(&Context::background(), id, true).await {
                     Err(status) if status.code() == Code::Unavailable => {}
-                    answer => return answer.map_err(|it| it.code()),
+                    answer => return answer.unwrap(),
                 }
             }
         })
@@ -144,18 +113,22 @@ impl Cluster {
     }
 
     /// Shares an image on the first node, and fetches it on the second.
-    async fn share_an_image(&self) {
+    pub(super) async fn share_an_image(&self) {
         let content: Vec<u8> = (0..1 << 20).map(|at: u32| (at >> 9) as u8).collect();
         std::fs::write(self.folder.path().join("images/disk.raw"), content).unwrap();
-        let images = |id| ImagesClient::new(self.admin.channels[&id].clone()).with(patience());
-        let (origin, getter) = (images(1), images(2));
+        let origin = self.images(1);
         let shared = origin.share("base".into(), "disk.raw".into(), ImageFormat::Raw, vec![]);
         let mut shared = shared.await.unwrap();
         while let Some(event) = patiently(shared.next()).await {
             event.unwrap();
         }
+        self.fetch_the_image(2, 1).await;
+    }
+
+    pub(super) async fn fetch_the_image(&self, to: u64, from: u64) {
+        let (origin, getter) = (self.images(from), self.images(to));
         let hash = origin.describe("base".into()).await.unwrap().image.hash;
-        let member = &self.layout.members[0];
+        let member = self.layout.member(from).unwrap();
         let provider = Provider {
             key: member.key.to_string(),
             addresses: vec![member.iroh.to_string()],
@@ -168,57 +141,79 @@ impl Cluster {
         }
     }
 
+    /// Waits until the first node has its own copy of the image, and overwrites the shared file.
+    pub(super) async fn owns_the_image(&self) {
+        let image = self.images(1).describe("base".into()).await.unwrap().image;
+        let copy = self
+            .folder
+            .path()
+            .join(format!("1/data/cache/contents/data/{}.data", image.hash));
+        patiently(async {
+            // The time of use changes when the node records its copy.
+            while !copy.exists()
+                || self
+                    .images(1)
+                    .describe("base".into())
+                    .await
+                    .unwrap()
+                    .image
+                    .used_at
+                    < copy.metadata().unwrap().modified().ok()
+            {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        })
+        .await;
+        std::fs::write(self.folder.path().join("images/disk.raw"), [9; 4096]).unwrap();
+        self.has_images().await;
+    }
+
+    /// Checks that the first two nodes have the image.
+    pub(super) async fn has_images(&self) {
+        let ready = vec![ImageState::Ready];
+        for (id, expected) in [(1, ready.clone()), (2, ready), (3, vec![])] {
+            let found = self.images(id).list(String::new()).await.unwrap().images;
+            let states: Vec<_> = found.iter().map(|image| image.state).collect();
+            assert_eq!(states, expected, "node {id}");
+        }
+    }
+
+    pub(super) fn images(&self, id: u64) -> ImagesClient {
+        ImagesClient::new(self.admin.channels[&id].clone()).with(patience())
+    }
+
     /// Starts a machine on each node. Returns their names and process ids.
-    async fn start_machines(&self, has_unique_names: bool) -> BTreeMap<u64, (String, u32)> {
+    async fn start_machines(&self) -> BTreeMap<u64, (String, u32)> {
         let mut processes = BTreeMap::new();
         for (id, channel) in &self.admin.channels {
             let vms = VmsClient::new(channel.clone()).with(patience());
-            let name = || format!("web-{}", if has_unique_names { *id } else { 0 });
-            vms.create(name(), nano(), Change::default()).await.unwrap();
+            let name = || format!("web-{id}");
+            vms.create(name(), self.spec(*id).await, Change::default())
+                .await
+                .unwrap();
             vms.start(name(), Change::default()).await.unwrap();
-            let runs = async {
-                loop {
-                    let vm = vms.get(name()).await.unwrap().vm;
-                    if vm.state == VmState::Running {
-                        return vm.process.unwrap().pid;
-                    }
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            };
-            processes.insert(*id, (name(), patiently(runs).await));
+            processes.insert(*id, (name(), process_of(&vms, &name()).await));
         }
         processes
     }
 
     /// Waits until all nodes have the committed entries, and checks that each machine still runs in its process and each image is there.
     async fn has_everything(&self, processes: &BTreeMap<u64, (String, u32)>) {
-        let leader = elected(&self.client, None).await.unwrap();
-        let committed = self.committed(leader).await;
+        self.caught_up().await;
         for (id, channel) in &self.admin.channels {
-            applied(&self.client, *id, committed).await.unwrap();
             let vms = VmsClient::new(channel.clone()).with(patience());
             let (name, process) = &processes[id];
-            let adopted = async {
-                loop {
-                    let vm = vms.get(name.clone()).await;
-                    if let Ok(vm) = vm
-                        && vm.vm.state == VmState::Running
-                    {
-                        return vm.vm.process.unwrap().pid;
-                    }
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            };
-            assert_eq!(patiently(adopted).await, *process, "node {id}");
-            let images = ImagesClient::new(channel.clone()).with(patience());
-            let found = images.list(String::new()).await.unwrap().images;
-            let states: Vec<_> = found.iter().map(|image| image.state).collect();
-            let expected = if *id == 3 {
-                vec![]
-            } else {
-                vec![ImageState::Ready]
-            };
-            assert_eq!(states, expected, "node {id}");
+            assert_eq!(process_of(&vms, name).await, *process, "node {id}");
+        }
+        self.has_images().await;
+    }
+
+    /// Waits until all nodes have applied the committed entries.
+    pub(super) async fn caught_up(&self) {
+        let leader = elected(&self.client, None).await.unwrap();
+        let committed = self.committed(leader).await;
+        for id in self.admin.channels.keys() {
+            applied(&self.client, *id, committed).await.unwrap();
         }
     }
 
@@ -235,6 +230,21 @@ impl Cluster {
     }
 }
 
-fn patience() -> CallOptions {
+/// Waits until a machine runs, and returns the id of its process.
+pub(super) async fn process_of(vms: &VmsClient, name: &str) -> u32 {
+    patiently(async {
+        loop {
+            if let Ok(found) = vms.get(name.to_owned()).await
+                && found.vm.state == VmState::Running
+            {
+                return found.vm.process.unwrap().pid;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await
+}
+
+pub(super) fn patience() -> CallOptions {
     CallOptions::new().deadline(Duration::from_secs(20))
 }

@@ -25,10 +25,12 @@ assert shown.field0 == (
 ), shown
 print("ok forms")
 
-job = {"id": -(2**100), "weight": 1.5, "owner": "ada", "key": b"ab", "unknown": {1}}
+job = {"id": -(2**100), "weight": 1.5, "owner": "ada", "key": b"ab", "unknown": None}
 answer = echo.Disown(pb.EchoDisownRequest(job={"cbor": cbor2.dumps(job, canonical=True)}))
 disowned = cbor2.loads(answer.value.cbor)
 assert disowned == {"id": -(2**100), "weight": 1.5, "owner": None, "key": [97, 98]}, disowned
+unknown = pb.EchoDisownRequest(job={"cbor": cbor2.dumps(job | {"unknown": {1}})})
+assert "`unknown` is set" in echo.Disown.future(unknown).details()
 print("ok cbor")
 
 first, item = pb.EchoUploadRequest(arguments={"name": "a"}), pb.EchoUploadRequest(item=b"")

@@ -4,8 +4,7 @@ use std::{io, time::Duration};
 
 use blixard_harness::net::soon;
 use blixard_rpc::{
-    Router,
-    call::Peer,
+    Peer, Router,
     transport::grpc::{GrpcServer, Listener},
 };
 use tokio::{

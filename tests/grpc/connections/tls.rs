@@ -16,9 +16,7 @@ use blixard_harness::{
     secrets::{Authority, Signed},
 };
 use blixard_rpc::{
-    Channel, Code, Context, Pool, Result, Router, Status,
-    call::Peer,
-    iroh_service,
+    Channel, Code, Context, Peer, Pool, Result, Router, Status, iroh_service,
     runner::DualChannel,
     transport::{
         grpc::{ClientTls, Grpc, GrpcConfig, GrpcConnector, GrpcPeer, GrpcServer, ServerTls},

@@ -43,7 +43,11 @@ fn router() -> Router {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_policies_repeat_the_call() -> Result<()> {
-    let server = serve(router()).grpc("127.0.0.1:0").spawn().await?;
+    let server = serve(router())
+        .bind("127.0.0.1:0")
+        .grpc("127.0.0.1:0")
+        .spawn()
+        .await?;
     let policy = CallPolicy::new().all(MethodPolicy::new().retry(2, [Code::Unavailable]));
     let cx = &Context::background();
     for channel in [

@@ -230,7 +230,8 @@ async fn a_reset_at_the_deadline_is_deadline_exceeded() {
 async fn the_transport_alone_tells_the_deadline_from_a_cancellation() {
     use blixard_rpc::{
         Dispatch as _,
-        call::{Body, Codec, Request},
+        call::{Body, Request},
+        codec::Codec,
     };
 
     for channel in channels(serve().await).await {

@@ -34,7 +34,7 @@ const LARGE: usize = 100_000;
 async fn channels(sim: &Simulation, router: Router) -> Result<[Channel; 3]> {
     let server = sim
         .host("server")
-        .run(serve(router).grpc("server:80").spawn())
+        .run(serve(router).bind("server:0").grpc("server:80").spawn())
         .await?;
     let iroh = connect(server.ticket()).await?;
     let relay = sim

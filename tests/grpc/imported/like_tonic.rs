@@ -202,17 +202,12 @@ async fn a_service_sees_the_addresses_the_certificates_and_the_user_agent() {
         store(),
     ))
     .await;
-    for server in [
-        GrpcServer::new(Router::new().add_tonic(store())),
-        GrpcServer::new(Router::new()).add_service(store()),
-    ] {
-        let server = server
-            .tls(ServerTls::mutual(&cert, &secret, &cert).unwrap())
-            .bind("127.0.0.1:0")
-            .await
-            .unwrap();
-        assert_eq!(seen(server.local_addr().unwrap()).await, original);
-    }
+    let server = GrpcServer::new(Router::new().add_tonic(store()))
+        .tls(ServerTls::mutual(&cert, &secret, &cert).unwrap())
+        .bind("127.0.0.1:0")
+        .await
+        .unwrap();
+    assert_eq!(seen(server.local_addr().unwrap()).await, original);
 }
 
 #[tokio::test]

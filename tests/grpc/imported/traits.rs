@@ -110,7 +110,7 @@ async fn a_trait_that_misses_its_service_is_told_the_name() {
 #[test]
 fn names_in_a_descriptor_set_cannot_become_code() {
     let folder = Folder::new("imported");
-    let mut set = blixard_rpc::method::file_descriptor_set(&[KvService::descriptor()]).unwrap();
+    let mut set = blixard_rpc::schema::file_descriptor_set(&[KvService::descriptor()]).unwrap();
     set.file.last_mut().unwrap().service[0].name = Some("A\" fn evil() {}".to_owned());
     let error = Builder::new()
         .out_dir(folder.path())

@@ -180,7 +180,7 @@ impl Depot for Keeper {
     }
 
     async fn trade(&self, mut items: Streaming<Item>) -> Result<Streaming<Item>> {
-        let (sender, back) = Streaming::channel(1);
+        let (sender, back) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             while let Some(item) = items.next().await {
                 match item {
@@ -189,6 +189,7 @@ impl Depot for Keeper {
                     Err(status) => return sender.fail(status).await,
                 }
             }
+            sender.finish();
             Ok(())
         });
         Ok(back)

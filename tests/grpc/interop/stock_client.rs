@@ -5,7 +5,8 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use blixard_harness::net::soon;
 use blixard_rpc::{
     Code, Router,
-    transport::grpc::{Encoding, GrpcServer, GrpcService},
+    call::Encoding,
+    transport::grpc::{GrpcServer, GrpcService},
 };
 use tokio_stream::StreamExt;
 use tonic::{Request, codec::CompressionEncoding, metadata::MetadataValue, transport::Channel};
@@ -185,8 +186,7 @@ async fn cancelling_a_call_drops_its_handler() {
 async fn compresses_both_ways() {
     let keeper = Arc::new(Keeper::default());
     let router = Router::new().add(DepotServer::from_arc(Arc::clone(&keeper)));
-    let server = GrpcServer::new(router)
-        .send_compressed(Encoding::ALL)
+    let server = GrpcServer::new(router.compress(Encoding::Gzip))
         .bind("127.0.0.1:0")
         .await
         .unwrap();
@@ -257,8 +257,7 @@ async fn tonic_services_run_next_to_ours_in_our_server() {
         .set_service_status("", tonic_health::ServingStatus::Serving)
         .await;
     let router = Router::new().add(DepotServer::new(Keeper::default()));
-    let server = GrpcServer::new(router)
-        .add_service(health)
+    let server = GrpcServer::new(router.add_tonic(health))
         .bind("127.0.0.1:0")
         .await
         .unwrap();

@@ -5,7 +5,8 @@ use std::time::Duration;
 use blixard_harness::net::soon;
 use blixard_rpc::{
     CallOptions, Channel, Code, Context, ResponseMetadata, Status, Streaming,
-    transport::grpc::{Encoding, Grpc, GrpcConnector},
+    call::Encoding,
+    transport::grpc::{Grpc, GrpcConnector},
 };
 use tonic::codec::CompressionEncoding;
 
@@ -58,7 +59,7 @@ async fn calls_every_shape() {
 #[tokio::test]
 async fn exchanges_items_one_by_one() {
     both(async |client| {
-        let (sender, requests) = Streaming::channel(1);
+        let (sender, requests) = Streaming::strict_channel(1);
         let mut back = client.trade(requests).await.unwrap();
         for number in 0..20 {
             sender.send(named(&number.to_string())).await.unwrap();
@@ -143,9 +144,12 @@ async fn compresses_both_ways() {
             .send_compressed(tonic_encoding);
         let address = host::serve_with_tonic(server).await;
         let tonic_channel = Grpc::new(host::channel(address).await).send_compressed(encoding);
-        let connector = GrpcConnector::new().send_compressed(encoding);
+        let connector = GrpcConnector::new();
         let dialled = connector.dial(&address.into()).await.unwrap();
-        for channel in [Channel::new(tonic_channel), Channel::new(dialled)] {
+        for channel in [
+            Channel::new(tonic_channel),
+            Channel::new(dialled).compress(encoding),
+        ] {
             let item = Item {
                 tags: vec!["the same again".to_owned(); 1000],
                 ..Item::default()

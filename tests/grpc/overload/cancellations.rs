@@ -59,7 +59,7 @@ struct Handlers {
 
 impl Feed for Handlers {
     async fn watch(&self) -> Result<Streaming<u64>> {
-        let (send, stream) = Streaming::channel(1);
+        let (send, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             for number in 0.. {
                 if send.send(number).await.is_err() {
@@ -226,7 +226,7 @@ async fn calls_that_are_dropped_at_once_end_no_other_call() {
 async fn uploads_that_are_refused_end_no_other_call() {
     let bed = TestBed::new().await;
     bed.check(|client| async move {
-        let (send, numbers) = Streaming::channel(1);
+        let (send, numbers) = Streaming::strict_channel(1);
         // The upload continues until the client learns that the server has refused it.
         let upload = tokio::spawn(async move {
             let mut number = 0;

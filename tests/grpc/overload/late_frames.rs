@@ -5,7 +5,7 @@ use std::time::Duration;
 use blixard_harness::net::soon;
 use blixard_rpc::{
     Code, Streaming,
-    transport::grpc::{GrpcConnection, GrpcConnector, STREAM_WINDOW_BYTES},
+    transport::grpc::{GrpcConnection, GrpcConnector},
 };
 use bytes::Bytes;
 use tokio::net::TcpListener;
@@ -15,6 +15,8 @@ use crate::support::{
     raw::framed,
     target::{Target as _, TargetClient, serve},
 };
+
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// Number of empty messages that fit into the window of a stream, beside a few others.
 const WINDOW_MESSAGES: usize = STREAM_WINDOW_BYTES as usize / 5 - 1000;

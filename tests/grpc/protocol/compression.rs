@@ -4,9 +4,10 @@
 
 use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
-    Channel, Code, Context, Layer as _, Memory, Result, Router, Status, Streaming, iroh_service,
-    message,
-    transport::grpc::{Compression, Encoding, Grpc, GrpcConnector, GrpcServer, GrpcService},
+    Channel, Code, Context, Layer as _, Memory, Result, Router, Status, Streaming,
+    call::Encoding,
+    iroh_service, message,
+    transport::grpc::{Compression, Grpc, GrpcConnector, GrpcServer, GrpcService},
 };
 use bytes::Bytes;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -237,8 +238,7 @@ impl Client {
 async fn check(test: impl AsyncFn(&Client)) {
     for encoding in Encoding::ALL {
         let router = || Router::new().add(TestServiceServer::new(TestServer));
-        let ours = GrpcServer::new(router())
-            .send_compressed(&[*encoding])
+        let ours = GrpcServer::new(router().compress(*encoding))
             .bind("127.0.0.1:0")
             .await
             .unwrap();
@@ -249,9 +249,13 @@ async fn check(test: impl AsyncFn(&Client)) {
         let server = tonic::transport::Server::builder().add_service(service);
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         for address in [ours.local_addr().unwrap(), tonics] {
-            let connector = GrpcConnector::new().send_compressed(*encoding);
+            let connector = GrpcConnector::new();
             let dialled = connector.dial(&address.into()).await.unwrap();
-            test(&Client::new(Channel::new(dialled), true)).await;
+            test(&Client::new(
+                Channel::new(dialled).compress(*encoding),
+                true,
+            ))
+            .await;
             let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
             let channel = Grpc::new(endpoint.unwrap().connect().await.unwrap());
             let channel = Channel::new(channel.send_compressed(*encoding));

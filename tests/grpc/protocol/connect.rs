@@ -4,9 +4,11 @@ use std::{io::Read as _, time::Duration};
 
 use blixard_harness::net::soon;
 use blixard_rpc::{
-    Code, Context, Result, Router, Status, Streaming, iroh_service,
-    middleware::{Authorize, Caller},
-    transport::grpc::{Encoding, GrpcHandle, GrpcServer},
+    Code, Context, Memory, Result, Router, Status, Streaming,
+    call::{Encoding, Request},
+    iroh_service,
+    middleware::{Authorize, Caller, Next, from_fn},
+    transport::grpc::{GrpcHandle, GrpcServer},
 };
 use bytes::{Buf as _, Bytes};
 use http_body_util::{BodyExt as _, Full};
@@ -61,8 +63,7 @@ fn router() -> Router {
 }
 
 async fn serve(router: Router) -> GrpcHandle {
-    GrpcServer::new(router)
-        .send_compressed(&[Encoding::Gzip])
+    GrpcServer::new(router.compress(Encoding::Gzip))
         .connect_protocol()
         .bind("127.0.0.1:0")
         .await
@@ -138,7 +139,7 @@ async fn calls_succeed_with_both_codecs() {
     let reply = send(
         &server,
         "POST Target/Echo JSON;charset=UTF-8",
-        br#"{"data": "AP8=", "newer": 1}"#,
+        br#"{"data": "AP8="}"#,
     )
     .await;
     assert_eq!(reply.json(), (200, json!({ "value": "AP8=" })));
@@ -188,6 +189,24 @@ async fn calls_succeed_with_both_codecs() {
         .read_to_end(&mut decoded)
         .unwrap();
     assert_eq!(decoded, message);
+}
+
+#[tokio::test]
+async fn an_unknown_field_is_refused_unless_the_server_ignores_it() {
+    let json = r#"{"value": 2, "newer": 1}"#;
+    let (head, stream) = ("POST Target/Sum connect+json", frame(0, json));
+    let strict = serve(router()).await;
+    let frames = send(&strict, head, &stream).await.frames();
+    assert_eq!(frames[0]["error"]["code"], "invalid_argument");
+
+    let lenient = GrpcServer::new(router()).ignore_unknown_json(true);
+    let lenient = lenient
+        .connect_protocol()
+        .bind("127.0.0.1:0")
+        .await
+        .unwrap();
+    let frames = send(&lenient, head, &stream).await.frames();
+    assert_eq!(frames[0], json!({ "value": "2" }));
 }
 
 #[tokio::test]
@@ -259,6 +278,7 @@ async fn unexpected_unary_requests_have_the_errors_of_the_specification() {
         ("POST Target/Echo json content-encoding:br", "{}", 501, "unimplemented", "identity,zstd,gzip"),
         ("POST Target/Echo json", "", 400, "invalid_argument", "not valid JSON"),
         ("POST Target/Tree json", r#"{"branches": [{}, {"leaf": -1}]}"#, 400, "invalid_argument", "`branches[1].leaf`"),
+        ("POST Target/Tree json", r#"{"branches": [{"laef": 1}]}"#, 400, "invalid_argument", "the nearest is 'leaf'"),
         ("POST Target/Tree json", &deep, 429, "resource_exhausted", "MAX_DEPTH"),
         ("POST Target/Small json", &large, 429, "resource_exhausted", "1024 bytes"),
         ("POST Target/Small proto", &large, 429, "resource_exhausted", "1024 bytes"),
@@ -411,6 +431,40 @@ async fn grpc_web_carries_json() {
             trailers[0] == 0x80
                 && trailers[5..].starts_with(format!("grpc-status:{code}\r\n").as_bytes()),
             "{body:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn foreign_errors_and_the_metadata_of_backends_stay_on_the_server() {
+    let backend = FaultyClient::new(Memory::new(router()));
+    let passing_on = from_fn(move |request: Request, _: Next| {
+        let backend = backend.clone();
+        async move {
+            if request.metadata.get("x-ask").is_some() {
+                backend.fail(5).await?;
+            }
+            Err(std::io::Error::other("hunter2").into())
+        }
+    });
+    let server = serve(router().layer(passing_on)).await;
+    for (head, body) in [
+        ("POST Faulty/Fail json", b"{}".to_vec()),
+        ("POST Faulty/FailLate connect+json", frame(0, "{}")),
+        ("POST Faulty/Fail grpc-web+json", frame(0, "{}")),
+    ] {
+        let reply = format!("{:?}", send(&server, head, &body).await);
+        assert!(
+            reply.contains("logged") && !reply.contains("hunter2"),
+            "{reply}"
+        );
+        let reply = format!(
+            "{:?}",
+            send(&server, &format!("{head} x-ask:1"), &body).await
+        );
+        assert!(
+            !reply.contains("logged") && !reply.contains("x-twice"),
+            "{reply}"
         );
     }
 }

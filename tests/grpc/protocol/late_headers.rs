@@ -86,7 +86,7 @@ async fn a_bidirectional_call_starts_before_its_first_message() {
     both(async |client| {
         let seen = ResponseMetadata::new();
         let client = client.with(CallOptions::new().capture(&seen));
-        let (sender, words) = Streaming::channel(1);
+        let (sender, words) = Streaming::strict_channel(1);
         let mut heard = soon(client.talk(words)).await.unwrap();
         assert!(
             seen.headers().is_empty(),
@@ -97,7 +97,7 @@ async fn a_bidirectional_call_starts_before_its_first_message() {
             assert_eq!(soon(heard.next()).await.unwrap().unwrap(), word);
             assert_eq!(seen.headers().get("heard"), Some("hello"));
         }
-        drop(sender);
+        sender.finish();
         assert!(soon(heard.next()).await.is_none());
     })
     .await;
@@ -106,7 +106,7 @@ async fn a_bidirectional_call_starts_before_its_first_message() {
 #[tokio::test]
 async fn a_later_error_arrives_in_the_response_stream() {
     both(async |client| {
-        let (sender, words) = Streaming::channel(1);
+        let (sender, words) = Streaming::strict_channel(1);
         let mut heard = soon(client.talk(words)).await.unwrap();
         sender.send("what?".into()).await.unwrap();
         let status = soon(heard.next()).await.unwrap().unwrap_err();

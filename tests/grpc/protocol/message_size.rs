@@ -3,13 +3,14 @@
 use blixard_harness::net;
 use blixard_rpc::{
     CallOptions, Channel, Code, Dispatch, Memory, Result, Router, Streaming,
-    call::{Request, Response},
+    call::{Encoding, Request, Response},
     codec::Codec,
     iroh_service, message,
-    method::MAX_MESSAGE_BYTES,
-    transport::grpc::{Encoding, GrpcConnector, GrpcServer},
+    transport::grpc::{GrpcConnector, GrpcServer},
 };
 use bytes::Bytes;
+
+const MAX_MESSAGE_BYTES: usize = 10 << 20;
 
 /// A row of a wide table with 41 fields, few of which are set.
 #[message]
@@ -151,18 +152,19 @@ async fn over_each_transport(test: impl AsyncFn(&str, SizesClient<Channel>)) {
     test("iroh, protobuf", SizesClient::new(connection)).await;
 
     for encodings in [&[][..], Encoding::ALL] {
-        let server = GrpcServer::new(router.clone())
-            .accept_compressed(encodings)
-            .send_compressed(encodings);
+        let router = match encodings.first() {
+            Some(encoding) => router.clone().compress(*encoding),
+            None => router.clone(),
+        };
+        let server = GrpcServer::new(router).accept_compressed(encodings);
         let server = server.bind("127.0.0.1:0").await.unwrap();
-        let mut connector = GrpcConnector::new().accept_compressed(encodings);
-        if let Some(encoding) = encodings.first() {
-            connector = connector.send_compressed(*encoding);
-        }
+        let connector = GrpcConnector::new().accept_compressed(encodings);
         let address = server.local_addr().unwrap();
-        let connection = connector.dial(&address.into()).await.unwrap();
-        let name = format!("gRPC, {encodings:?}");
-        test(&name, SizesClient::new(Channel::new(connection))).await;
+        let mut channel = Channel::new(connector.dial(&address.into()).await.unwrap());
+        if let Some(encoding) = encodings.first() {
+            channel = channel.compress(*encoding);
+        }
+        test(&format!("gRPC, {encodings:?}"), SizesClient::new(channel)).await;
     }
 }
 

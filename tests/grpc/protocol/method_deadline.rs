@@ -8,7 +8,8 @@ use std::{
 use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
     CallOptions, Channel, Code, Context, Dispatch as _, Memory, Result, Router, Status, Streaming,
-    call::{Body, Codec, Request},
+    call::{Body, Request},
+    codec::Codec,
     iroh_service,
     transport::grpc::{Grpc, GrpcConnector, GrpcServer, GrpcService, Origins},
 };
@@ -157,10 +158,11 @@ async fn check(channel: Channel, mut subject: Subject) {
         assert!(seen.is_some_and(|left| left <= SHORT), "{method}: {seen:?}");
         soon(subject.ended.recv()).await.unwrap();
     }
-    // A one-way call reports no status, but its handler ends too.
+    // Below the typed client, a one-way call ends like any other.
     let tell = SlowService::descriptor().method("Tell").unwrap();
     let request = Request::new(tell, Codec::Protobuf, Body::one(Bytes::new()));
-    soon(channel.dispatch(request)).await.unwrap();
+    let status = soon(channel.dispatch(request)).await.unwrap_err();
+    assert_eq!(status.code(), Code::DeadlineExceeded, "{status:?}");
     assert!(soon(subject.seen.recv()).await.unwrap().is_some());
     soon(subject.ended.recv()).await.unwrap();
     // A deadline of the caller takes precedence, and may be longer.

@@ -16,7 +16,6 @@ use blixard_harness::net::soon;
 use blixard_rpc::{
     Result, Router, Status, iroh_service, message,
     middleware::{Authorize, Caller},
-    reflection::{MAX_ANSWER_BYTES, MAX_QUESTION_BYTES},
     transport::grpc::{GrpcHandle, GrpcServer},
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -36,6 +35,9 @@ use crate::support::{
     target::{Handlers, TargetServer},
 };
 
+const MAX_ANSWER_BYTES: usize = 1 << 20;
+const MAX_QUESTION_BYTES: usize = 4 << 10;
+
 const VERSIONS: [&str; 2] = ["v1", "v1alpha"];
 
 fn router() -> Router {
@@ -43,7 +45,7 @@ fn router() -> Router {
 }
 
 async fn serve() -> GrpcHandle {
-    let server = GrpcServer::new(router()).reflection().unwrap();
+    let server = GrpcServer::new(router().reflection().unwrap());
     server.bind("127.0.0.1:0").await.unwrap()
 }
 
@@ -303,7 +305,7 @@ async fn errors_do_not_repeat_long_names() {
 #[tokio::test]
 async fn imports_are_sent_once_per_stream() {
     let router = Router::new().add(TimedServer::new(Never));
-    let server = GrpcServer::new(router).reflection().unwrap();
+    let server = GrpcServer::new(router.reflection().unwrap());
     let server = server.bind("127.0.0.1:0").await.unwrap();
     let raw = Raw::connect(&server).await;
     let ask = question(Ask::FileContainingSymbol("timed.v1.Times.wait".to_owned()));
@@ -413,9 +415,7 @@ async fn layers_control_access_to_reflection() {
         }
         Ok(())
     });
-    let server = GrpcServer::new(router().layer(authorize))
-        .reflection()
-        .unwrap();
+    let server = GrpcServer::new(router().layer(authorize).reflection().unwrap());
     let server = server.bind("127.0.0.1:0").await.unwrap();
     let raw = Raw::connect(&server).await;
     for version in VERSIONS {

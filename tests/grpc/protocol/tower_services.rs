@@ -1,4 +1,4 @@
-//! Tower services next to the router. A panic, a missed deadline or an endless body in such a service affects only its own call.
+//! Tower services in the router. A panic, a missed deadline or an endless body in such a service affects only its own call.
 
 use std::{
     convert::Infallible,
@@ -120,7 +120,7 @@ async fn serve() -> (GrpcHandle, Arc<Subject>) {
     let handlers = Handlers::default();
     let subject = Arc::clone(&handlers.0);
     let router = Router::new().add(TargetServer::new(handlers));
-    let server = GrpcServer::new(router).add_service(TowerService);
+    let server = GrpcServer::new(router.add_tonic(TowerService));
     (server.bind("127.0.0.1:0").await.unwrap(), subject)
 }
 
@@ -165,7 +165,7 @@ async fn deadlines_apply_to_tower_services() {
 
 /// Peers may close a connection, with all its calls, after about a hundred empty DATA frames.
 #[tokio::test]
-async fn empty_chunks_are_not_sent_unless_they_end_the_body() {
+async fn empty_chunks_are_not_sent() {
     let (server, _) = serve().await;
     let raw = Raw::connect(&server).await;
     for _ in 0..3 {
@@ -177,7 +177,7 @@ async fn empty_chunks_are_not_sent_unless_they_end_the_body() {
     raw.still_works().await;
     // Reads single frames, because HTTP/2 clients do not report empty DATA frames.
     let mut frames = Frames::connect(&server).await;
-    for (stream, behavior, lengths) in [(1, "EmptyChunks", &[6; 10][..]), (3, "EmptyEnd", &[0])] {
+    for (stream, behavior, bytes) in [(1, "EmptyChunks", 60), (3, "EmptyEnd", 0)] {
         let path = format!("/raw.v1.Tower/{behavior}");
         let headers = call_headers("");
         let headers: Vec<_> = headers
@@ -200,7 +200,8 @@ async fn empty_chunks_are_not_sent_unless_they_end_the_body() {
                 break;
             }
         }
-        assert_eq!(sent, lengths, "{behavior}");
+        assert!(!sent.contains(&0), "{behavior}: {sent:?}");
+        assert_eq!(sent.iter().sum::<usize>(), bytes, "{behavior}");
     }
 }
 
@@ -212,6 +213,6 @@ async fn a_method_name_with_a_query_is_unknown() {
     let call = Request::post("http://localhost/raw.v1.Tower/Pour?a=b")
         .header("content-type", "application/grpc");
     let reply = raw.send(call.body(()).unwrap(), &[&framed(b"")]).await;
-    reply.check(12, "no query");
+    reply.check(12, "is not a path");
     assert_eq!(reply.head["blixard-not-accepted"], "1");
 }

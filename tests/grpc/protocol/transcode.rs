@@ -41,6 +41,31 @@ fn all_spellings_result_in_canonical_json() {
 }
 
 #[test]
+fn an_unknown_name_is_refused_with_the_nearest_one() {
+    let all = transcoder("All");
+    let any = |content: &str| format!(r#"{{"any": {{"@type": "type.googleapis.com/{content}}}}}"#);
+    for (json, nearest) in [
+        (r#"{"big-number": 1}"#.to_owned(), "bigNumber"),
+        (
+            r#"{"more": [{"next": {"Ratoi": null}}]}"#.to_owned(),
+            "ratio",
+        ),
+        (r#"{"mood": "Kind"}"#.to_owned(), "KIND"),
+        (r#"{"moods": {"1": "CLAM"}}"#.to_owned(), "CALM"),
+        (any(r#"All", "smal": 1"#), "small"),
+        (any(r#"All", "mood": "MOOD_KIND""#), "KIND"),
+        (
+            any(r#"google.protobuf.Duration", "value": "1s", "valeu": 1"#),
+            "value",
+        ),
+    ] {
+        let status = all.to_protobuf(json.as_bytes()).unwrap_err();
+        let says = format!("(the nearest is '{nearest}')");
+        assert!(status.message().contains(&says), "{json}: {status}");
+    }
+}
+
+#[test]
 fn mistakes_name_the_field_and_the_allowed_values() {
     for (json, place, allowed) in [
         (
@@ -50,7 +75,7 @@ fn mistakes_name_the_field_and_the_allowed_values() {
         ),
         (
             r#"{"next": {"mod": 1}}"#,
-            "field `next`: unrecognized field name 'mod'",
+            "field `next`: unrecognized field name 'mod' (the nearest is 'mood')",
             "the fields more, bigNumber, data",
         ),
         (
@@ -158,7 +183,9 @@ fn hostile_messages_exhaust_neither_the_stack_nor_the_memory() {
     };
     for status in [
         all.to_protobuf(nested(100).as_bytes()).unwrap_err(),
-        all.to_protobuf(format!(r#"{{"more":[{}{{}}]}}"#, "{},".repeat(1_000_000)).as_bytes())
+        all.clone()
+            .max_decoded_bytes(Some(32 << 20))
+            .to_protobuf(format!(r#"{{"more":[{}{{}}]}}"#, "{},".repeat(1_000_000)).as_bytes())
             .unwrap_err(),
         transcoder("google.protobuf.FieldMask")
             .to_protobuf(format!("{:?}", "a,".repeat(3_000_000)).as_bytes())

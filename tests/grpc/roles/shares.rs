@@ -9,7 +9,8 @@ use std::{
 use blixard_harness::net::soon;
 use blixard_rpc::{
     Code, Context, Dispatch as _, Result, Status,
-    call::{Body, BodyStream, Codec, Request},
+    call::{Amount, Body, BodyStream, Part, Request},
+    codec::Codec,
     transport::grpc::GrpcConfig,
 };
 use bytes::Bytes;
@@ -100,14 +101,16 @@ async fn calls_of_viewers_leave_room_for_nodes_and_operators() {
 struct Unfinished(Option<Bytes>);
 
 impl BodyStream for Unfinished {
-    fn poll_message(
+    fn poll_part(
         mut self: Pin<&mut Self>,
         _: &mut TaskContext<'_>,
-    ) -> Poll<Option<Result<Bytes>>> {
+        _: Amount,
+    ) -> Poll<Result<Part>> {
         match self.0.take() {
             Some(message) => Poll::Ready(Some(Ok(message))),
             None => Poll::Pending,
         }
+        .map(Part::of)
     }
 }
 

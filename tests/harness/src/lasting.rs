@@ -68,7 +68,7 @@ impl Lasting for Handler {
     }
 
     async fn count(&self, count: u32, millis: u64) -> Result<Streaming<u32>> {
-        let (sender, numbers) = Streaming::channel(1);
+        let (sender, numbers) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             for number in 1..=count {
                 sleep(Duration::from_millis(millis)).await;
@@ -76,6 +76,7 @@ impl Lasting for Handler {
                     return;
                 }
             }
+            sender.finish();
         });
         Ok(numbers)
     }

@@ -10,8 +10,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    Context, Dispatch, Result, Router, Status, Streaming, call::Peer, iroh_service,
-    runner::Transport,
+    Context, Dispatch, Peer, Result, Router, Status, Streaming, iroh_service, runner::Transport,
 };
 use futures_util::stream;
 use tokio::sync::watch;

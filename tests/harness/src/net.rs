@@ -74,9 +74,9 @@ async fn bound_to(
         .ok()
 }
 
-/// Starts a server on a new endpoint.
+/// Starts a server on a new endpoint. It needs no ticket, so that tests can write its protocol by hand.
 pub async fn serve(router: Router) -> ServerHandle {
-    IrohServer::new(router).spawn(endpoint().await)
+    IrohServer::new(router.allow_everyone()).spawn(endpoint().await)
 }
 
 /// Connects to the server from a new endpoint.
@@ -93,7 +93,7 @@ pub async fn dial(server: &ServerHandle) -> IrohConnection {
 /// Panics if the server does not answer.
 pub async fn dial_from(endpoint: Endpoint, server: &ServerHandle) -> IrohConnection {
     IrohConnector::new(endpoint)
-        .dial(server.endpoint().addr())
+        .dial(server.peer())
         .await
         .expect("the server answers")
 }

@@ -1,4 +1,4 @@
-//! Places, recalls, unsent responses, changes of the peers, and the log limiter.
+//! CallLimiter, reroutes, unsent responses, changes of the peers, and the log limiter.
 
 use std::{future::poll_fn, sync::Arc, task::Poll};
 
@@ -9,20 +9,22 @@ use shuttle::{
     thread,
 };
 
-use self::{changes::Changes, log_limiter::LogLimiter, places::Places, recall::Recall};
+use self::{
+    call_limiter::CallLimiter, changes::Changes, log_limiter::LogLimiter, reroute::RerouteSignal,
+};
 use crate::check;
 
 checked!(changes);
 checked!(log_limiter);
-checked!(places);
-checked!(recall);
+checked!(call_limiter);
+checked!(reroute);
 checked!(reserve);
 checked!(unsent);
 
 #[test]
 fn every_call_gets_a_place_within_the_limit_although_others_give_up() {
     check(|| {
-        let (places, inside) = (Places::new(1), AtomicUsize::new(0));
+        let (places, inside) = (CallLimiter::new(1), AtomicUsize::new(0));
         let call = || {
             assert_eq!(inside.fetch_add(1, SeqCst), 0);
             inside.fetch_sub(1, SeqCst);
@@ -48,7 +50,7 @@ fn every_call_gets_a_place_within_the_limit_although_others_give_up() {
 #[test]
 fn a_higher_limit_admits_the_waiting_calls() {
     check(|| {
-        let places = Places::new(0);
+        let places = CallLimiter::new(0);
         thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| block_on(places.enter()).unwrap());
@@ -60,12 +62,12 @@ fn a_higher_limit_admits_the_waiting_calls() {
 }
 
 #[test]
-fn a_recall_reaches_a_call_that_begins_to_wait() {
+fn a_signal_reaches_a_call_that_begins_to_wait() {
     check(|| {
-        let recall = Arc::new(Recall::default());
+        let signal = Arc::new(RerouteSignal::default());
         thread::scope(|scope| {
-            scope.spawn(|| recall.set(true));
-            let call = recall.calls().wait::<()>(std::future::pending());
+            scope.spawn(|| signal.set(true));
+            let call = signal.calls().wait::<()>(std::future::pending());
             assert!(block_on(call).is_err());
         });
     });

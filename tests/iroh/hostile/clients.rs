@@ -4,7 +4,7 @@ use blixard_harness::net::{dial, serve, soon};
 use blixard_rpc::{
     Code, Message, Metadata,
     codec::Codec,
-    method::Fingerprint,
+    schema::Fingerprint,
     wire::{Hello, limits},
 };
 use bytes::Bytes;
@@ -514,7 +514,7 @@ async fn violations_on_a_stream_of_its_own() {
         case(
             "four billion units in five bytes",
             one("Units", POSTCARD, &[0xff, 0xff, 0xff, 0xff, 0x0f]),
-            status(Code::ResourceExhausted, "values without content"),
+            status(Code::ResourceExhausted, "max_decoded_bytes"),
         ),
         case(
             "a postcard message of another schema",

@@ -6,10 +6,8 @@ use std::time::Duration;
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_harness::process::{alone, resident_bytes};
 use blixard_rpc::{
-    link::{Limits, MAX_INBOUND_BYTES},
-    transport::iroh::{
-        AcceptConfig, CONNECTION_WINDOW_BYTES, IrohServer, SEND_WINDOW_BYTES, ServerHandle,
-    },
+    link::MAX_INBOUND_BYTES,
+    transport::iroh::{AcceptConfig, IrohServer, Limits, ServerHandle},
 };
 use bytes::Bytes;
 use tokio::{task::JoinSet, time::timeout};
@@ -22,12 +20,15 @@ use crate::hostile::{
     target::{Seen, Target, TargetClient},
 };
 
+const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+const SEND_WINDOW_BYTES: u64 = 64 << 20;
+
 async fn serve_with(seen: &Seen, connection: Limits) -> ServerHandle {
     let config = AcceptConfig {
         connection,
         ..AcceptConfig::default()
     };
-    IrohServer::with_config(seen.router(), config).spawn(endpoint().await)
+    IrohServer::with_config(seen.router().allow_everyone(), config).spawn(endpoint().await)
 }
 
 async fn check_valid_call(client: &impl Target) {

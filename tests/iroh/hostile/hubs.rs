@@ -20,8 +20,10 @@ use crate::hostile::{
 async fn a_flood_is_refused_with_the_name_of_the_limit_and_a_violation_ends_all_calls() {
     let (hub, seen, mut config) = (endpoint().await, Seen::default(), AcceptConfig::default());
     config.connection.max_calls = 8;
-    let agent =
-        IrohConnector::new(endpoint().await).offer(IrohServer::with_config(seen.router(), config));
+    let agent = IrohConnector::new(endpoint().await).offer(IrohServer::with_config(
+        seen.router().allow_everyone(),
+        config,
+    ));
     let accepted = async {
         let connection = hub.accept().await.unwrap().await.unwrap();
         let (mut send, mut recv) = connection.accept_bi().await.unwrap();

@@ -6,8 +6,7 @@ use std::{future::Future, pin::Pin, time::Duration};
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     Code,
-    link::LivenessConfig,
-    transport::iroh::{Endpoint, IrohConnector},
+    transport::iroh::{Endpoint, IrohConnector, LivenessConfig},
     wire::{FrameType, StatusHead},
 };
 use bytes::Bytes;

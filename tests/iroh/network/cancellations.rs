@@ -56,7 +56,7 @@ async fn cancel(client: &LastingClient<IrohConnection>, number: u64) {
         }
         // The client drops the upload.
         _ => {
-            let (sender, numbers) = Streaming::channel(1);
+            let (sender, numbers) = Streaming::strict_channel(1);
             let mut call = Box::pin(client.sum(numbers));
             assert!(poll!(&mut call).is_pending());
             let _ = sender.send(1).await;

@@ -25,7 +25,8 @@ async fn clients_that_start_together_wait_for_their_handshakes() {
         max_handshakes: 8,
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let mut endpoints = Vec::new();
     for _ in 0..clients {
         endpoints.push(endpoint().await);
@@ -56,7 +57,8 @@ async fn a_connection_over_the_limit_waits_for_another_one_to_end() {
         max_connections: 1,
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let first = dial_from(endpoint().await, &server).await;
     soon(first.hello()).await.unwrap();
     let second = dial_from(endpoint().await, &server).await;
@@ -81,7 +83,8 @@ async fn clients_at_their_limits_reconnect_without_a_pause() {
         max_connections_per_peer: 1,
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let mut clients = JoinSet::new();
     for _ in 0..config.max_connections {
         let (endpoint, address) = (endpoint().await, server.peer());
@@ -111,7 +114,8 @@ async fn every_waiting_connection_takes_a_returned_place() {
         max_connections_per_peer: 1,
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let (a, b, c) = (endpoint().await, endpoint().await, endpoint().await);
     let mut served = Vec::new();
     for endpoint in [a.clone(), b] {

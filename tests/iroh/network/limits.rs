@@ -8,8 +8,7 @@ use blixard_rpc::{
     CallOptions, Code, Dispatch as _, Result, Router, Status, Streaming,
     call::{Body, Request},
     iroh_service,
-    link::Limits,
-    transport::iroh::{AcceptConfig, IrohConnection, IrohConnector, IrohServer},
+    transport::iroh::{AcceptConfig, IrohConnection, IrohConnector, IrohServer, Limits},
 };
 use bytes::Bytes;
 use futures_util::poll;
@@ -53,7 +52,8 @@ async fn a_call_that_waits_for_the_call_limit_names_it_at_its_deadline() {
             },
             ..AcceptConfig::default()
         };
-        let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+        let server = IrohServer::with_config(Handler::router().allow_everyone(), config)
+            .spawn(endpoint().await);
         let connection = dial(&server).await;
         connection.hello().await.unwrap();
         let client = LastingClient::new(connection);
@@ -90,7 +90,8 @@ async fn a_raised_call_limit_applies_to_streams_that_are_called_by_path() {
         },
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let connection = dial(&server).await;
     connection.hello().await.unwrap();
     let mut open = Vec::new();
@@ -120,7 +121,8 @@ async fn a_refused_connection_names_the_exceeded_limit() {
         max_connections_per_peer: 2,
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let greedy = IrohConnector::new(endpoint().await);
     let mut open = Vec::new();
     for _ in 0..2 {

@@ -6,8 +6,7 @@ use blixard_harness::lasting::{Handler, Lasting as _, LastingClient};
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_rpc::{
     Reach, Status, Streaming,
-    link::Limits,
-    transport::iroh::{AcceptConfig, FAR_STREAM_WINDOW_BYTES, IrohConnection, IrohServer},
+    transport::iroh::{AcceptConfig, IrohConnection, IrohServer, Limits},
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,6 +14,8 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
+
+const FAR_STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
 /// Checks that small and large calls are still answered.
 async fn check_other_calls(client: &LastingClient<IrohConnection>) {
@@ -44,7 +45,8 @@ async fn unread_streams_of_large_messages_block_no_other_call() {
         },
         ..AcceptConfig::default()
     };
-    let server = IrohServer::with_config(Handler::router(), config).spawn(endpoint().await);
+    let server =
+        IrohServer::with_config(Handler::router().allow_everyone(), config).spawn(endpoint().await);
     let connection = dial(&server).await;
     connection.hello().await.unwrap();
     let client = LastingClient::new(connection.clone());
@@ -127,7 +129,7 @@ async fn beside_unread_uploads(message_bytes: usize, limit: usize) -> Option<Sta
     let client = LastingClient::new(channel.await.unwrap());
     let (mut uploads, mut filling) = (JoinSet::new(), Vec::new());
     for _ in 0..28 {
-        let (client, (sender, chunks)) = (client.clone(), Streaming::channel(1));
+        let (client, (sender, chunks)) = (client.clone(), Streaming::strict_channel(1));
         uploads.spawn(async move { client.ignore(chunks).await });
         filling.push(async move {
             for _ in 0..FAR_STREAM_WINDOW_BYTES as usize / message_bytes + 1 {

@@ -13,6 +13,7 @@ pub(crate) enum Edit {
     Swap,
     /// Swaps two members of the same type.
     SwapAlike,
+    /// Renames a member with `#[renamed_from(..)]`.
     RenameMember,
     RenameType,
     /// Puts a member behind `#[cfg]`.
@@ -69,10 +70,25 @@ pub(crate) enum Edit {
     Restyle,
     /// Adds the first argument beside a stream.
     Accompany,
+    AppendOption,
+    /// Appends a field with `#[empty_if_missing]`, and sometimes with `#[ignorable]`.
+    AppendDeclared,
+    /// Removes a last field that the old version has declared with both attributes.
+    Retire,
+    /// Renames a member without an attribute.
+    RenameSilently,
+    /// Puts another member of the same type in the place of a member.
+    Replace,
+    /// Adds a field to a type of prost.
+    EvolveProst,
+    /// Changes the width or the sign of a number in a type of prost.
+    RetypeProst,
+    /// Renames a field of a serde type that has a default.
+    RenameSerde,
 }
 
 impl Edit {
-    pub(crate) const ALL: [Self; 37] = [
+    pub(crate) const ALL: [Self; 45] = [
         Self::Append,
         Self::Insert,
         Self::Remove,
@@ -110,6 +126,14 @@ impl Edit {
         Self::ToggleUnknown,
         Self::Restyle,
         Self::Accompany,
+        Self::AppendOption,
+        Self::AppendDeclared,
+        Self::Retire,
+        Self::RenameSilently,
+        Self::Replace,
+        Self::EvolveProst,
+        Self::RetypeProst,
+        Self::RenameSerde,
     ];
 
     /// Edits a random place of `new`. Returns `false` and changes nothing if the edit does not suit that place.
@@ -153,7 +177,7 @@ impl Edit {
         match self {
             Self::Append | Self::Insert => {
                 require(matches!(self, Self::Append) || at < count)?;
-                // A peer that omits a required field fails the call, whatever the comparison says.
+                // A peer that omits a required field fails the call, even without a comparison.
                 random.append(new, index, 1);
                 require(!requires_value(
                     new,
@@ -162,6 +186,32 @@ impl Edit {
                 if matches!(self, Self::Insert) {
                     new.declarations[index].members[at..].rotate_right(1);
                 }
+            }
+            Self::AppendOption | Self::AppendDeclared => {
+                require(!declaration.is_enum())?;
+                random.append(new, index, 1);
+                let data = new.declarations[index].members.last()?.data.clone()?;
+                let is_required = new.requires(&data);
+                let member = new.declarations[index].members.last_mut()?;
+                member.may_be_ignored = random.below(2) == 0;
+                member.may_be_missing = matches!(self, Self::AppendDeclared);
+                member.data = Some(match data {
+                    data if member.may_be_missing => require(!is_required).map(|()| data)?,
+                    Type::Serde(_) => Type::Serde("Option<Note>"),
+                    data => Type::within("Option", data),
+                });
+            }
+            Self::Retire => {
+                require(may_go && !declaration.is_enum())?;
+                let removed = declaration.members.pop().filter(|it| !it.is_gated)?;
+                let mut members = old.declarations[index].members.iter_mut();
+                let member = members.find(|it| it.identity == removed.identity)?;
+                (member.may_be_missing, member.may_be_ignored) = (true, true);
+            }
+            Self::Replace => {
+                require(!declaration.is_tagged && !declaration.is_positional)?;
+                let member = declaration.members.get_mut(at).filter(|it| !it.is_gated)?;
+                *member = random.member(member.tag, member.data.clone());
             }
             Self::Remove => {
                 require(may_go)?;
@@ -180,12 +230,16 @@ impl Edit {
                 )?;
                 declaration.members.swap(at, other);
             }
-            Self::RenameMember => {
-                declaration
+            Self::RenameMember | Self::RenameSilently => {
+                require(!declaration.is_positional)?;
+                let member = declaration
                     .members
                     .get_mut(at)
-                    .filter(|it| !it.is_gated)?
-                    .name = random.fresh()
+                    .filter(|it| !it.is_gated && !it.is_local)?;
+                if matches!(self, Self::RenameMember) {
+                    member.former_names.push(member.name);
+                }
+                member.name = random.fresh();
             }
             Self::RenameType => {
                 // The name of an error is part of the wire format.
@@ -271,6 +325,8 @@ impl Edit {
                     Some(Type::Scalar("u32" | "u64" | "i32" | "String"))
                 ))?;
                 member.is_local = true;
+                (member.may_be_missing, member.may_be_ignored) = (false, false);
+                member.former_names.clear();
             }
             Self::Convert => {
                 require(!declaration.is_tagged)?;

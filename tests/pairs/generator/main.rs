@@ -36,7 +36,7 @@ fn main() -> io::Result<()> {
             let mut new = old.clone();
             // A test expects these pairs to be misread without the comparison, which tags and enums can prevent.
             let is_unfit = is_single
-                && matches!(first, Edit::GateAlike | Edit::Alternative)
+                && matches!(first, Edit::GateAlike | Edit::Alternative | Edit::Replace)
                 && old.used().any(|it| it.is_tagged || it.is_enum());
             if !is_unfit && first.apply(&mut old, &mut new, &mut random) {
                 break (old, new);
@@ -51,7 +51,6 @@ fn main() -> io::Result<()> {
                 edits.push(edit);
             }
         }
-        let expected = oracle::expected(&old, &new);
         let fatal = oracle::fatal_variants(&old, &new);
         let both = [&old, &new];
         let streams = Streams {
@@ -61,12 +60,14 @@ fn main() -> io::Result<()> {
                 && random.below(2) == 0,
             response: both.iter().all(|it| it.result.is_item()) && random.below(3) == 0,
         };
+        let expected = oracle::expected(&old, &new, streams);
+        let surplus = oracle::surplus_fields(&old, &new);
         // The versions are in two modules, where a real edit would leave the enum at its path.
         let has_package = old.error == new.error;
         modules += &print::module(&format!("old_{seed}"), seed, &old, streams, has_package);
         modules += &print::module(&format!("new_{seed}"), seed, &new, streams, has_package);
         list += &format!(
-            "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, fatal_variants: &{fatal:?}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
+            "Pair {{ seed: {seed}, edits: \"{edits:?}\", expected: Expected::{expected}, fatal_variants: &{fatal:?}, surplus_fields: &{surplus:?}, sides: [old_{seed}::SIDE, new_{seed}::SIDE] }},\n"
         );
     }
     let folder = env::var_os("OUT_DIR").expect("cargo sets the folder");
@@ -75,4 +76,4 @@ fn main() -> io::Result<()> {
 }
 
 /// The seeds of a usual run.
-const SEEDS: &str = "0..56";
+const SEEDS: &str = "0..64";

@@ -36,14 +36,14 @@ impl Service {
             .filter(|at| self.declarations[*at].kind != Kind::Error || self.error == Some(*at))
     }
 
-    /// Returns the type of the argument of a method that has only one, without a tag.
+    /// Returns the type of the argument of a method that has only one, without an attribute.
     pub(crate) fn only_argument(&self) -> Option<&Type> {
         match &self.declarations[0] {
             Declaration {
                 is_tagged: false,
                 members,
                 ..
-            } if members.len() == 1 => members[0].data.as_ref(),
+            } if members.len() == 1 && !members[0].allows_difference() => members[0].data.as_ref(),
             _ => None,
         }
     }
@@ -57,7 +57,7 @@ impl Service {
                 _ => false,
             },
             Type::Within("Box", inner) => self.is_message(inner),
-            other => matches!(other, Type::Within("Page", _)),
+            other => matches!(other, Type::Within("Page", _)) || other.is_prost(),
         }
     }
 
@@ -127,13 +127,13 @@ impl Service {
         })
     }
 
-    /// Returns whether a missing value of this type is an error.
+    /// Returns whether this type has no empty value that peers recognise.
     pub(crate) fn requires(&self, of: &Type) -> bool {
         match of {
             Type::Scalar(name) => {
                 ["IpAddr", "Json<String>"].contains(name) || name.starts_with("NonZero")
             }
-            Type::Serde(name) => !name.starts_with("Option") && !name.starts_with("Vec"),
+            Type::Serde(name) => !name.starts_with("Option"),
             Type::Result(..) | Type::Within("Bound", _) => true,
             Type::Within("Box" | "Arc" | "Range" | "RangeInclusive" | "RangeFrom", inner) => {
                 self.requires(inner)
@@ -145,6 +145,24 @@ impl Service {
                 it => it.types().any(|it| self.requires(it)),
             },
         }
+    }
+
+    /// Returns whether a field of this type is an `Option`.
+    pub(crate) fn is_option(&self, of: &Type) -> bool {
+        match self.resolve(of) {
+            Type::Serde(name) => name.starts_with("Option"),
+            other => matches!(other, Type::Within("Option", _)),
+        }
+    }
+
+    pub(crate) fn has_prost(&self) -> bool {
+        self.types().any(Type::is_prost)
+    }
+
+    /// Returns the fields and arguments that are sent.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = &Member> {
+        let records = self.used().filter(|it| !it.is_enum());
+        records.flat_map(Declaration::numbered).map(|it| it.1)
     }
 
     /// Returns whether the only argument is the whole request.
@@ -242,6 +260,18 @@ pub(crate) struct Member {
     pub(crate) is_borrowed: bool,
     /// `None` for a variant without data.
     pub(crate) data: Option<Type>,
+    /// Whether a field has `#[empty_if_missing]`.
+    pub(crate) may_be_missing: bool,
+    /// Whether a field has `#[ignorable]`.
+    pub(crate) may_be_ignored: bool,
+    /// The names in `#[renamed_from(..)]`.
+    pub(crate) former_names: Vec<usize>,
+}
+
+impl Member {
+    fn allows_difference(&self) -> bool {
+        self.may_be_missing || self.may_be_ignored || !self.former_names.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -260,6 +290,11 @@ pub(crate) enum Type {
 impl Type {
     pub(crate) fn within(outer: &'static str, inner: Self) -> Self {
         Self::Within(outer, Box::new(inner))
+    }
+
+    /// Returns whether the type is a message around a type of prost.
+    pub(crate) fn is_prost(&self) -> bool {
+        matches!(self, Self::Scalar(name) if name.ends_with("Stock"))
     }
 
     /// Returns whether the type can be sent only through serde.

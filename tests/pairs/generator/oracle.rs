@@ -1,9 +1,9 @@
 //! Decides from the identities of the members what a pair of versions must do.
 
-use crate::model::{Declaration, Kind, Member, Service, Type};
+use crate::model::{Declaration, Kind, Member, Service, Streams, Type};
 
 /// Returns the variant of `Expected` for a pair.
-pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
+pub(crate) fn expected(old: &Service, new: &Service, streams: Streams) -> &'static str {
     let mut pairs = Vec::from_iter(old.declarations.iter().zip(&new.declarations));
     let bundle = new.declarations.iter().find(|it| it.kind == Kind::Bundle);
     if let Some(bundle) = bundle {
@@ -29,7 +29,7 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
         wholes.any(|(value, around)| !inner.is_message(value) && is_accident(value, around))
     };
     if pairs.iter().any(|(old, new)| looks_renamed(old, new))
-        || replaces_message(old, new)
+        || replaces_request(old, new, streams)
         || looks_bundled(old, new)
         || is_nested(old, new)
         || is_nested(new, old)
@@ -42,7 +42,9 @@ pub(crate) fn expected(old: &Service, new: &Service) -> &'static str {
                 && may_lack(old, at, before, after)
                 && may_lack(new, at, after, before)
         })
-        && pairs.iter().all(|(old, new)| keeps_numbers(old, new))
+        && pairs
+            .iter()
+            .all(|(old, new)| keeps_numbers(old, new) && keeps_names(old, new))
     {
         "Values"
     } else {
@@ -61,6 +63,19 @@ pub(crate) fn fatal_variants(old: &Service, new: &Service) -> Vec<usize> {
         .collect()
 }
 
+/// Returns the fields that only one version has, and that fail a request in which they are set.
+pub(crate) fn surplus_fields(old: &Service, new: &Service) -> Vec<usize> {
+    let mut surplus = Vec::new();
+    for (own, other) in [(old, new), (new, old)] {
+        let fields = own
+            .fields()
+            .filter(|it| !it.may_be_ignored)
+            .map(|it| it.identity);
+        surplus.extend(fields.filter(|own| other.fields().all(|it| it.identity != *own)));
+    }
+    surplus
+}
+
 /// Returns the members that only `own` sends.
 fn surplus<'a>(own: &'a Declaration, other: &'a Declaration) -> impl Iterator<Item = &'a Member> {
     let members = own.numbered().into_iter().map(|it| it.1);
@@ -75,8 +90,9 @@ fn surplus<'a>(own: &'a Declaration, other: &'a Declaration) -> impl Iterator<It
 /// Returns whether calls work without the members that only `own` has. In a map, two keys could become equal.
 fn may_lack(service: &Service, index: usize, own: &Declaration, other: &Declaration) -> bool {
     surplus(own, other).all(|it| {
-        !service.is_in_key(index)
-            && (own.is_enum() || !it.data.iter().any(|it| service.requires(it)))
+        let may_be_missing =
+            |of| service.is_option(of) || it.may_be_missing && !service.requires(of);
+        !service.is_in_key(index) && (own.is_enum() || it.data.iter().all(may_be_missing))
     })
 }
 
@@ -96,42 +112,56 @@ fn keeps_numbers(old: &Declaration, new: &Declaration) -> bool {
         .all(|(has_same_number, one, other)| has_same_number == (one.identity == other.identity))
 }
 
-/// Returns whether members mean something else now, although renames alone could have led to the
-/// same source. No comparison of two sources can tell these cases apart.
-fn looks_renamed(old: &Declaration, new: &Declaration) -> bool {
-    if is_positional(old, new) {
-        return !keeps_numbers(old, new) && keeps_length(old, new);
-    }
-    let is_shown = |of: &Declaration, name| {
-        of.members
-            .iter()
-            .any(|it| (it.is_gated || it.is_local) && it.name == name)
+/// Returns whether each member keeps its name, declares its former name, or states its number.
+fn keeps_names(old: &Declaration, new: &Declaration) -> bool {
+    let is_named_alike = |one: &Member, other: &Member| {
+        old.is_positional || one.name == other.name || other.former_names.contains(&one.name)
     };
-    !keeps_numbers(old, new)
-        && crossed(old, new).all(|(has_same_number, one, other)| {
-            match (has_same_number, one.name == other.name) {
-                (false, true) => old.is_tagged,
-                (true, false) => {
-                    old.is_tagged || !is_shown(new, one.name) && !is_shown(old, other.name)
-                }
-                _ => true,
-            }
-        })
+    // The variants of unrelated errors have the same tags.
+    old.is_tagged && old.kind != Kind::Error
+        || old.is_positional == new.is_positional
+            && crossed(old, new)
+                .all(|(has_same_number, one, other)| !has_same_number || is_named_alike(one, other))
 }
 
-/// Returns whether each version takes another message as its whole request, which looks like a renamed type.
-fn replaces_message(old: &Service, new: &Service) -> bool {
+/// Returns whether members mean something else now, although no names are compared: both versions
+/// state the numbers, or have the same number of values without names.
+fn looks_renamed(old: &Declaration, new: &Declaration) -> bool {
+    let is_nameless = old.is_positional && new.is_positional && keeps_length(old, new);
+    !keeps_numbers(old, new) && (old.is_tagged || is_nameless)
+}
+
+/// Returns whether each version takes another argument as its whole request, and no name shows that.
+fn replaces_request(old: &Service, new: &Service, streams: Streams) -> bool {
     let [before, after] =
         [old, new].map(|it| it.declarations[0].members.first().map(|it| it.identity));
-    let is_bundle = |it: &Member| matches!(it.data, Some(Type::Declared(at)) if new.declarations[at].kind == Kind::Bundle);
-    old.takes_message()
-        && new.takes_message()
-        && before != after
-        && !new.declarations[0].members.iter().any(is_bundle)
+    let [one, other] = [old, new].map(|service| {
+        let mut of = service.resolve(service.only_argument()?);
+        while let Type::Within("Box", inner) = of {
+            of = service.resolve(inner);
+        }
+        match of {
+            Type::Declared(index) => Some(&service.declarations[*index]),
+            _ => None,
+        }
+    });
+    let shares_no_name = one.zip(other).is_some_and(|(one, other)| {
+        !(one.is_tagged && other.is_tagged || one.is_positional && other.is_positional)
+            && crossed(one, other).all(|it| it.1.identity != it.2.identity)
+            && crossed(one, other).any(|it| it.0)
+    });
+    let is_whole = old.takes_message() && new.takes_message();
+    before != after
+        && other.is_none_or(|it| it.kind != Kind::Bundle)
+        && if is_whole {
+            !shares_no_name
+        } else {
+            streams.request
+        }
 }
 
 /// Returns whether only a later argument remains, as a struct that begins like the first argument.
-/// A struct of all arguments with renamed fields would have the same source.
+/// A struct of all arguments with the same tags would have the same source.
 fn looks_bundled(old: &Service, new: &Service) -> bool {
     let ([first, _, ..], [only]) = (
         &old.declarations[0].members[..],
@@ -143,6 +173,7 @@ fn looks_bundled(old: &Service, new: &Service) -> bool {
     let kind = types.and_then(|(value, around)| begins_with(value, around, new));
     new.takes_message()
         && first.identity != only.identity
+        && old.declarations[0].is_tagged
         && matches!(kind, Some(Kind::Struct | Kind::Around))
 }
 

@@ -134,6 +134,9 @@ impl Random {
             is_local: false,
             is_borrowed: self.below(4) == 0,
             data,
+            may_be_missing: false,
+            may_be_ignored: false,
+            former_names: Vec::new(),
         }
     }
 
@@ -230,7 +233,7 @@ const KEYS: [&str; 12] = [
 ];
 
 /// Frequent types repeat, so that neighbours often have the same type.
-const SCALARS: [&str; 33] = [
+const SCALARS: [&str; 35] = [
     "u32",
     "u32",
     "u32",
@@ -264,4 +267,6 @@ const SCALARS: [&str; 33] = [
     "Arc<str>",
     "Cow<'static, str>",
     "Box<[u8]>",
+    "Stock",
+    "WideStock",
 ];

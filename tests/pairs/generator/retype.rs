@@ -11,7 +11,13 @@ impl Edit {
     pub(crate) fn is_compatible(self) -> bool {
         matches!(
             self,
-            Self::Widen | Self::Narrow | Self::Point | Self::Respell | Self::Alias | Self::Evolve
+            Self::Widen
+                | Self::Narrow
+                | Self::Point
+                | Self::Respell
+                | Self::Alias
+                | Self::Evolve
+                | Self::EvolveProst
         )
     }
 
@@ -51,11 +57,13 @@ impl Edit {
     ) -> Option<Type> {
         new.is_retyped |= !self.is_compatible();
         Some(match (self, before) {
-            (Self::Evolve, Type::Serde(name)) => Type::Serde(self.relative(name, random)?),
+            (Self::Evolve | Self::RenameSerde, Type::Serde(name)) => {
+                Type::Serde(self.relative(name, random)?)
+            }
             (Self::Retype, Type::Scalar(_) | Type::Serde(_)) => random.value(new, 1),
             (Self::Retype, _) => random.value(new, 0),
             (Self::Nest, before) => random.around(new, Kind::Around, before),
-            // The content of a serde type is not compared.
+            // A serde type is never inside of a container.
             (_, Type::Serde(_)) => return None,
             (Self::Contain, before) => Type::within(random.pick(&["Option", "Vec"]), before),
             (Self::Point, before) => {
@@ -136,6 +144,9 @@ impl Edit {
                 &["Vec", "Slice"],
             ],
             Self::Evolve => &[&["Note", "NextNote"], &["Vec<Note>", "Vec<NextNote>"]],
+            Self::RenameSerde => &[&["Note", "RenamedNote"]],
+            Self::EvolveProst => &[&["Stock", "NextStock"]],
+            Self::RetypeProst => &[&["Stock", "WideStock", "SignedStock"]],
             _ => return None,
         };
         let family = families.iter().find(|it| it.contains(&name))?;

@@ -35,6 +35,14 @@ pub fn put(key: u64, value: u64) -> Put {
     }
 }
 
+/// Returns a command that only the second version can read.
+pub fn expiring() -> Put {
+    Put {
+        ttl: Some(0),
+        ..put(0, 2)
+    }
+}
+
 /// A key that can be written, but not read.
 pub const UNREADABLE: u64 = u64::MAX;
 

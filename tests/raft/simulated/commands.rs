@@ -11,8 +11,8 @@ use openraft::{Config, Raft};
 use tokio::time::sleep;
 
 use crate::{
-    command::{Put, UNREADABLE, UPGRADED, put},
-    lab::{Storage, on_both, run, seconds},
+    command::{Put, UNREADABLE, UPGRADED, expiring, put},
+    lab::{Lab, Storage, on_both, run, seconds},
     member::{Order, Provided, table},
 };
 
@@ -23,21 +23,20 @@ fn padded(bytes: usize) -> Put {
     }
 }
 
-fn expiring() -> Put {
-    Put {
-        ttl: Some(0),
-        ..put(0, 2)
-    }
+/// Forms a cluster of two upgraded members, and of a third one that has never run, so that nobody knows its program.
+async fn form_with_a_stranger(lab: &Lab) {
+    lab.upgrade(1).await;
+    lab.upgrade(2).await;
+    let founders = (1..=3).map(|id| (id, lab.info(id))).collect();
+    lab.order(1, Order::Form(founders)).await.unwrap();
+    lab.settle().await;
 }
 
 #[test]
 fn a_member_stops_before_a_field_that_it_lacks_and_catches_up_after_its_upgrade() {
     on_both(async |lab| {
-        lab.upgrade(1).await;
-        lab.upgrade(2).await;
-        lab.form(3).await;
+        form_with_a_stranger(lab).await;
         // All three entries arrive in one request.
-        lab.crash(3);
         lab.write(put(0, 1)).await.unwrap();
         lab.write(expiring()).await.unwrap();
         let index = lab.member(1).app.status().last_index.unwrap();
@@ -63,11 +62,13 @@ fn a_member_stops_before_a_field_that_it_lacks_and_catches_up_after_its_upgrade(
 
 #[test]
 fn a_leader_names_the_entry_that_a_majority_cannot_read() {
-    on_both(async |lab| {
+    // Nothing checks a command that the application passes to the engine and stores itself.
+    run(2, Storage::Own, Mode::Grpc, async |lab| {
         lab.upgrade(1).await;
         lab.form(3).await;
         lab.write(put(0, 1)).await.unwrap();
-        lab.write(expiring()).await.unwrap_err();
+        let unchecked = Order::WriteUnchecked(expiring());
+        lab.order(1, unchecked).await.unwrap_err();
         assert!(
             lab.problem(1).contains("unknown field `ttl`"),
             "{}",
@@ -229,10 +230,10 @@ fn a_restarted_leader_needs_an_election_with_any_settings() {
 #[test]
 fn a_transfer_to_a_member_that_has_stopped_does_not_stop_the_cluster() {
     on_both(async |lab| {
-        lab.upgrade(1).await;
-        lab.upgrade(2).await;
-        lab.form(3).await;
+        form_with_a_stranger(lab).await;
         lab.write(expiring()).await.unwrap();
+        lab.start(3).await;
+        sleep(seconds(5)).await;
         lab.crash(2);
         lab.order(1, Order::Transfer(3)).await.unwrap_err();
         lab.start(2).await;

@@ -6,7 +6,7 @@ use blixard_raft_transport::{
     Groups, Transport, TransportConfig,
     openraft::{Started, start},
 };
-use blixard_rpc::{Code, runner::Mode};
+use blixard_rpc::{Code, Router, middleware::Authorize, runner::Mode};
 use blixard_services::status::ClusterSource as _;
 use tokio::time::sleep;
 
@@ -20,7 +20,9 @@ use crate::{
 async fn start_groups(lab: &Lab, id: u64) -> (Groups, Vec<(Transport, Started<Provided>)>) {
     let started = async {
         let (first, groups, mut members) = (lab.transport(id), Groups::new(), Vec::new());
-        lab.serve(id, groups.server().into()).await;
+        let rule = Authorize::new(groups.members_only());
+        lab.serve(id, Router::new().add(groups.server()).layer(rule))
+            .await;
         for name in ["a", "b", "c"] {
             let transport = first
                 .group(TransportConfig {

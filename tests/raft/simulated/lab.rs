@@ -19,7 +19,10 @@ use blixard_rpc::{
     runner::Mode,
     serve,
     testing::{Host, Simulation, simulate, spawn},
-    transport::{grpc::GrpcPeer, iroh::IrohPeer},
+    transport::{
+        grpc::{GrpcPeer, GrpcServer},
+        iroh::IrohPeer,
+    },
 };
 use blixard_services::node::Condition;
 use tokio::time::{Instant, sleep, timeout};
@@ -120,7 +123,9 @@ impl Lab {
     pub fn transport(&self, id: u64) -> Transport {
         let mut config = TransportConfig::new("shop", id);
         (config.mode, config.insecure) = (self.mode.get(), true);
-        config.snapshot.directory = self.folder(id).join("incoming");
+        if self.storage == Storage::Own {
+            config.snapshot.directory = self.folder(id).join("incoming");
+        }
         let transport = Transport::new(config, Network::simulated(&self.host(id))).unwrap();
         for other in 1..=if id <= 3 { 3 } else { 5 } {
             let grpc: GrpcPeer = format!("http://m{other}:7000").parse().unwrap();
@@ -139,7 +144,7 @@ impl Lab {
     pub async fn serve(&self, id: u64, router: Router) {
         let serving = serve(router)
             .key(self.host(id).key())
-            .grpc("0.0.0.0:7000")
+            .grpc_with("0.0.0.0:7000", |router| GrpcServer::new(router).plaintext())
             .spawn()
             .await
             .unwrap();

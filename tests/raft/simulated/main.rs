@@ -9,6 +9,7 @@
     reason = "these are tests"
 )]
 
+mod access;
 mod command;
 mod commands;
 mod groups;
@@ -20,3 +21,4 @@ mod member;
 mod members;
 mod own;
 mod scenario;
+mod versions;

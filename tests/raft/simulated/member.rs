@@ -1,6 +1,6 @@
 //! A running member, with either storage.
 
-use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, io, path::PathBuf, sync::Arc};
 
 use blixard_raft_transport::{
     Transport,
@@ -9,18 +9,29 @@ use blixard_raft_transport::{
         StandardMembership, State, engine_config, start,
     },
 };
-use blixard_rpc::{Channel, Result, Router, Status, iroh_service, testing::spawn};
+use blixard_rpc::{
+    Channel, Result, Router, Status, iroh_service,
+    middleware::{Authorize, Caller},
+    testing::spawn,
+};
 use blixard_services::{
     node::{Components, Condition},
     status::{ClusterSource as _, RaftResponse},
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use openraft::{BasicNode, Config, Raft, ReadPolicy, storage::RaftStateMachine};
 
 use crate::{
     command::{Put, Table},
     own,
 };
+
+thread_local! {
+    /// The key of a member that the rule of each router forbids to write.
+    pub static FORBIDDEN: Cell<Option<[u8; 32]>> = const { Cell::new(None) };
+    /// Number of times that a leader has asked a member whether it can read a command.
+    pub static QUESTIONS: Cell<usize> = const { Cell::new(0) };
+}
 
 #[iroh_service]
 pub trait Store {
@@ -41,6 +52,8 @@ pub enum Order {
     Write(Put),
     /// Calls the engine directly.
     WriteUnchecked(Put),
+    /// Passes several commands to the engine at once, and ignores their results.
+    WriteMany(Vec<Put>),
     ShutDown,
 }
 
@@ -95,6 +108,9 @@ impl<C: Types, SM: RaftStateMachine<C>> App for Running<C, SM> {
                 Order::Snapshot => raft.trigger().snapshot().await.map_err(failed)?,
                 Order::Write(put) => cluster.write(put).await?,
                 Order::WriteUnchecked(put) => raft.client_write(put).await.map_err(failed)?.data,
+                Order::WriteMany(puts) => {
+                    join_all(puts.into_iter().map(|it| raft.client_write(it))).await;
+                }
                 Order::ShutDown => cluster.shut_down().await,
             }
             Ok(())
@@ -136,14 +152,28 @@ impl<C: Types, SM: RaftStateMachine<C>> Running<C, SM> {
     fn finish(self, transport: Transport, raft: Router) -> (Member, Router) {
         let app = Arc::new(self);
         let server = StoreServer::from_arc(Arc::clone(&app));
-        let leader = StoreClient::new(app.cluster.leader_channel(server.clone()));
+        let members = transport.members_only();
+        let rule = Authorize::new(move |caller: &Caller<'_>| match FORBIDDEN.get() {
+            Some(key)
+                if caller.peer().key() == Some(&key) && caller.path().ends_with("Store/Put") =>
+            {
+                Err(Status::permission_denied("this member may not write"))
+            }
+            _ => {
+                let is_question = caller.path().ends_with("RaftService/Check");
+                QUESTIONS.set(QUESTIONS.get() + usize::from(is_question));
+                members(caller)
+            }
+        });
+        let router = raft.add(server).add(Components::new().server()).layer(rule);
+        let leader = StoreClient::new(app.cluster.leader_channel(router.clone()));
         (
             Member {
                 app,
                 transport,
                 leader,
             },
-            raft.add(server).add(Components::new().server()),
+            router,
         )
     }
 }

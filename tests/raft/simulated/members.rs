@@ -155,3 +155,17 @@ fn a_read_survives_the_crash_of_the_leader() {
         );
     });
 }
+
+#[test]
+fn a_snapshot_arrives_in_the_data_folder() {
+    run(1, Storage::Provided, Mode::Iroh, async |lab| {
+        lab.form(3).await;
+        lab.write(put(0, 1)).await.unwrap();
+        lab.order(1, Order::Snapshot).await.unwrap();
+        sleep(seconds(2)).await;
+        lab.start(4).await;
+        lab.order(1, Order::Add(4, lab.info(4))).await.unwrap();
+        lab.settle().await;
+        assert!(lab.folder(4).join("incoming").is_dir());
+    });
+}

@@ -238,6 +238,7 @@ impl Scenario<'_> {
                 Ok(()) => self.now(),
                 // Nobody may ever read this value.
                 Err(status) if is_direct && status.code() == Code::FailedPrecondition => continue,
+                Err(status) if uses_new_field && status.code() == Code::InvalidArgument => continue,
                 Err(_) => NEVER,
             };
             self.history.borrow_mut()[key as usize].push(Operation {

@@ -20,7 +20,7 @@ struct Batches {
 impl Batches {
     /// Opens a stream, and sends its first message.
     async fn open(client: &RaftClient, first: u64) -> Self {
-        let (sender, batches) = Streaming::channel(8);
+        let (sender, batches) = Streaming::strict_channel(8);
         sender.send(batch(1, first)).await.unwrap();
         let opening = async {
             client

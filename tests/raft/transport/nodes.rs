@@ -239,7 +239,10 @@ impl Cluster {
         }
         let transport = Transport::new(config, network).expect("the settings are valid");
         let engine = Arc::new(Recorder::default());
-        let router = Router::new().add(transport.server(Arc::clone(&engine)));
+        // The tests of strangers check that the service refuses them without the help of a rule.
+        let router = Router::new()
+            .add(transport.server(Arc::clone(&engine)))
+            .allow_everyone();
         let iroh = endpoint
             .clone()
             .map(|endpoint| IrohServer::new(router.clone()).spawn(endpoint));

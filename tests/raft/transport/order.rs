@@ -61,7 +61,8 @@ async fn an_election_overtakes_the_blocked_logs_of_other_groups() {
     let (groups, endpoint) = (Groups::new(), endpoint().await);
     let network = Network::new().iroh(IrohConnector::new(endpoint.clone()));
     let receiver = Transport::new(TransportConfig::new(NAME, 2), network).unwrap();
-    let server = IrohServer::new(Router::new().add(groups.server())).spawn(endpoint);
+    let server =
+        IrohServer::new(Router::new().add(groups.server()).allow_everyone()).spawn(endpoint);
     let all = Vec::from_iter((0..8).map(|number| {
         let pair = [(&nodes[0].transport, 1), (&receiver, 2)].map(|(first, id)| {
             let group = first

@@ -269,7 +269,7 @@ async fn what_is_corrupt_is_not_taken_and_what_came_before_stays() {
     let good = |offset| SnapshotPart::Chunk(chunk(&content, offset));
     let upload = async |parts: Vec<SnapshotPart>| {
         // The stream stays open after the parts, as during a real upload.
-        let (sender, stream) = Streaming::channel(8);
+        let (sender, stream) = Streaming::strict_channel(8);
         for part in parts {
             sender.send(part).await.unwrap();
         }
@@ -376,7 +376,7 @@ async fn files_of_an_earlier_run_are_removed() {
         begin("f", content.len()),
         SnapshotPart::Chunk(chunk(&content, 0)),
     ];
-    let (sender, stream) = Streaming::channel(8);
+    let (sender, stream) = Streaming::strict_channel(8);
     for part in parts {
         sender.send(part).await.unwrap();
     }
@@ -451,7 +451,7 @@ async fn upload(
     content: &[u8],
     chunks: usize,
 ) -> (Sender<SnapshotPart>, Streaming<SnapshotProgress>) {
-    let (sender, stream) = Streaming::channel(chunks + 1);
+    let (sender, stream) = Streaming::strict_channel(chunks + 1);
     sender.send(begin(id, content.len())).await.unwrap();
     for place in 0..chunks {
         let chunk = SnapshotPart::Chunk(chunk(content, place * MIB));

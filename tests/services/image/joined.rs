@@ -63,6 +63,7 @@ async fn each_call_has_its_own_format() {
     bytes[..104].fill(0);
     bytes[..4].copy_from_slice(b"QFI\xfb");
     bytes[7] = 3;
+    bytes[23] = 16;
     a.write("disk", &bytes);
     let shared = share(&a.images, "disk", "disk", ImageFormat::Qcow2, &[]);
     let hash = in_time(shared).await.unwrap().image.hash;
@@ -97,7 +98,7 @@ async fn content_that_is_shared_here_is_not_fetched() {
     let got = got.await.unwrap();
     in_time(b.add_image("base", &bytes)).await;
     let (done, _) = in_time(finish(got)).await.unwrap();
-    assert_eq!(done.image.file, "base");
+    assert_eq!(done.image.state, ImageState::Ready);
     assert_eq!(fs::read(b.host.file(&hash).await.unwrap()).unwrap(), bytes);
 }
 

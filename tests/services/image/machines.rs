@@ -129,15 +129,12 @@ async fn a_disk_starts_from_an_image_and_never_changes_it() {
         let created = vms.create("bad".into(), spec(base, format), Change::default());
         assert_eq!(created.await.unwrap_err().code(), code);
     }
-    // A machine must not write to a shared file.
+    // The image is a copy, so a machine may write to the file from which it was shared.
     in_time(node.add_image("mine", &content(71, MIB))).await;
     let mut mine = spec("", DiskFormat::Raw);
     mine.disks[0].image = "mine".into();
-    let writes = vms.create("mine".into(), mine.clone(), Change::default());
-    assert_eq!(writes.await.unwrap_err().code(), Code::FailedPrecondition);
-    mine.disks[0].read_only = true;
-    let reads = vms.create("mine".into(), mine, Change::default());
-    assert!(reads.await.unwrap().changed);
+    let writes = vms.create("mine".into(), mine, Change::default());
+    assert!(writes.await.unwrap().changed);
 
     let uuid = {
         let created = vms.create(
@@ -180,10 +177,10 @@ async fn a_disk_starts_from_an_image_and_never_changes_it() {
     assert_eq!(fs::read(&base).unwrap(), bytes);
 
     // A lost or damaged overlay is neither replaced nor ignored.
-    let backup = fs::read(&overlay).unwrap();
-    for (damaged, says) in [(None, "is missing"), (Some(""), "is no qcow2")] {
+    let (backup, away) = (fs::read(&overlay).unwrap(), overlay.with_extension("away"));
+    for (damaged, says) in [(Some(""), "is no qcow2"), (None, "is missing")] {
         match damaged {
-            None => fs::remove_file(&overlay).unwrap(),
+            None => fs::rename(&overlay, &away).unwrap(),
             Some(content) => fs::write(&overlay, content).unwrap(),
         }
         vms.start("web".into(), Change::default()).await.unwrap();
@@ -193,6 +190,7 @@ async fn a_disk_starts_from_an_image_and_never_changes_it() {
         }
         assert_eq!(fs::read_to_string(&overlay).ok().as_deref(), damaged);
     }
+    fs::rename(away, &overlay).unwrap();
     fs::write(&overlay, backup).unwrap();
 
     // The written data is still there after a restart. Deleting the machine deletes its overlay, and keeps the image.

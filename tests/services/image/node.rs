@@ -45,7 +45,21 @@ impl Node {
         Self::at(Folder::new("image"), SecretKey::generate(), edit).await
     }
 
+    /// Starts a node whose callers may name any provider.
     pub(crate) async fn at(
+        folder: Folder,
+        key: SecretKey,
+        edit: impl FnOnce(ImageConfig) -> ImageConfig,
+    ) -> Self {
+        Self::open(folder, key, |config| edit(config.any_provider())).await
+    }
+
+    /// Starts a node that keeps the default for providers.
+    pub(crate) async fn limited(edit: impl FnOnce(ImageConfig) -> ImageConfig) -> Self {
+        Self::open(Folder::new("image"), SecretKey::generate(), edit).await
+    }
+
+    async fn open(
         folder: Folder,
         key: SecretKey,
         edit: impl FnOnce(ImageConfig) -> ImageConfig,
@@ -58,7 +72,7 @@ impl Node {
             .unwrap();
         let router = Router::new().add(host.server());
         let protocols = Protocols::builder(endpoint)
-            .accept(ALPN, IrohServer::new(router.clone()))
+            .accept(ALPN, IrohServer::new(router.clone().allow_everyone()))
             .accept(image::ALPN, host.protocol())
             .spawn();
         Self {

@@ -322,7 +322,12 @@ async fn the_readers_are_learnt_if_the_content_arrives_first() {
             next.run(request).await
         }
     });
-    let calls = IrohServer::new(Router::new().add(a.host.server()).layer(late));
+    let calls = IrohServer::new(
+        Router::new()
+            .add(a.host.server())
+            .layer(late)
+            .allow_everyone(),
+    );
     let late = Protocols::builder(endpoint().await)
         .accept(ALPN, calls)
         .accept(image::ALPN, a.host.protocol())

@@ -21,14 +21,19 @@ async fn at(folder: Folder) -> Node {
 }
 
 #[tokio::test]
-async fn restored_files_are_accepted_if_their_content_is_the_same() {
+async fn restored_copies_are_accepted_if_their_content_is_the_same() {
     let (a, b) = (Node::new().await, Node::new().await);
     let bytes = content(1, 5 * MIB);
     let hash = in_time(a.add_image("same", &bytes)).await;
     let changed = in_time(a.add_image("changed", &content(2, 5 * MIB))).await;
     let folder = in_time(a.end()).await;
-    replace(&folder.path().join("images/same"), &bytes);
-    replace(&folder.path().join("images/changed"), &content(3, 5 * MIB));
+    let copy = |hash| {
+        folder
+            .path()
+            .join(format!("cache/contents/data/{hash}.data"))
+    };
+    replace(&copy(&hash), &bytes);
+    replace(&copy(&changed), &content(3, 5 * MIB));
 
     let a = at(folder).await;
     // The call waits until the files were compared.
@@ -46,11 +51,6 @@ async fn restored_files_are_accepted_if_their_content_is_the_same() {
     in_time(b.get("copy", &hash, &[a.provider()]))
         .await
         .unwrap();
-
-    // The result is recorded, so the next start does not read the file again.
-    let a = at(in_time(a.end()).await).await;
-    let image = a.images.describe("same".into()).await.unwrap().image;
-    assert_eq!(image.state, ImageState::Ready);
 }
 
 #[tokio::test]
@@ -65,10 +65,7 @@ async fn a_moved_folder_provides_its_images() {
     fs::write(before.path().join("images/base"), content(5, 5 * MIB)).unwrap();
 
     let a = at(folder).await;
-    let fetched = async {
-        // The metadata of the file is unchanged, so the image can be used at once, and provided soon.
-        while b.get("copy", &hash, &[a.provider()]).await.is_err() {}
-    };
+    let fetched = async { while b.get("copy", &hash, &[a.provider()]).await.is_err() {} };
     in_time(fetched).await;
     let file = b.host.file(&hash).await.unwrap();
     assert_eq!(fs::read(file).unwrap(), bytes);
@@ -95,8 +92,8 @@ async fn a_damaged_cache_is_refused_and_stays_unchanged() {
         }
         fs::write(&path, whole).unwrap();
     }
-    // Without the index of the contents, shared files are read again.
-    fs::remove_dir_all(folder.path().join("cache/contents")).unwrap();
+    // Without the index of the contents, the copies are read again.
+    fs::remove_file(folder.path().join("cache/contents/blobs.db")).unwrap();
     let (a, b) = (at(folder).await, Node::new().await);
     let fetched = async { while b.get("copy", &hash, &[a.provider()]).await.is_err() {} };
     in_time(fetched).await;

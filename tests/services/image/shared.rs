@@ -1,4 +1,4 @@
-//! Shared files stay in place, and other nodes receive an exact copy.
+//! The node keeps its own copy of a shared file, and other nodes receive an exact copy.
 
 use std::{fs, time::Duration};
 
@@ -9,13 +9,17 @@ use futures_util::StreamExt as _;
 use super::node::{MIB, Node, content, in_time, share};
 
 #[tokio::test]
-async fn a_shared_file_reaches_other_nodes_without_a_local_copy() {
+async fn a_shared_file_reaches_other_nodes() {
     let (a, b) = (Node::new().await, Node::new().await);
     let bytes = content(1, 9 * MIB + 17);
     let hash = in_time(a.add_image("base", &bytes)).await;
     assert_eq!(hash, blake3::hash(&bytes).to_hex().as_str());
-    // The cache holds only hashes: 64 bytes for each 16 KiB, rounded up to blocks of the file system.
-    assert!(a.cache_bytes() < 64 << 10, "{}", a.cache_bytes());
+    // Beside the copy, the store holds hashes: 64 bytes for each 16 KiB, rounded up to blocks of the file system.
+    assert!(
+        a.cache_bytes() < bytes.len() as u64 + (64 << 10),
+        "{}",
+        a.cache_bytes()
+    );
     let described = a.images.describe("base".into()).await.unwrap().image;
     assert_eq!(described.state, ImageState::Ready);
     assert_eq!(described.file, "base");
@@ -80,70 +84,80 @@ async fn records_and_contents_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_changed_file_is_not_served_until_it_is_shared_again() {
+async fn the_image_does_not_depend_on_its_file() {
     let (a, b) = (Node::new().await, Node::new().await);
-    let mut bytes = content(3, 6 * MIB);
+    let bytes = content(6, 5 * MIB);
     let hash = in_time(a.add_image("base", &bytes)).await;
-    bytes[5 * MIB] ^= 1;
-    a.write("base", &bytes);
+    a.write("base", &content(7, 5 * MIB));
+    // Different content needs another name.
+    let status = in_time(a.share("base", "base")).await.unwrap_err();
+    assert_eq!(status.code(), Code::AlreadyExists, "{status}");
+    fs::remove_file(a.folder.path().join("images/base")).unwrap();
+    in_time(b.get("copy", &hash, &[a.provider()]))
+        .await
+        .unwrap();
+    for node in [a, b] {
+        assert_eq!(
+            fs::read(node.host.file(&hash).await.unwrap()).unwrap(),
+            bytes
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_copy_is_not_used_until_it_is_shared_again() {
+    let (a, b) = (Node::new().await, Node::new().await);
+    let bytes = content(3, 6 * MIB);
+    let hash = in_time(a.add_image("base", &bytes)).await;
+    let (copy, mut damaged) = (a.host.file(&hash).await.unwrap(), bytes.clone());
+    damaged[5 * MIB] ^= 1;
+    // A decaying disk does not change the time of modification.
+    let modified = copy.metadata().unwrap().modified().unwrap();
+    fs::write(&copy, damaged).unwrap();
+    fs::File::open(&copy)
+        .unwrap()
+        .set_modified(modified)
+        .unwrap();
+    assert_eq!(
+        a.host.back_up(&hash).await.unwrap_err().code(),
+        Code::DataLoss
+    );
+    let status = a.host.file(&hash).await.unwrap_err();
+    assert_eq!(status.code(), Code::DataLoss, "{status}");
     let image = a.images.describe("base".into()).await.unwrap().image;
     assert_eq!(image.state, ImageState::Changed);
-    let status = a.host.file(&hash).await.unwrap_err();
-    assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("share it again"), "{status}");
+    assert!(a.host.survey().await.unwrap()[0].contains("base is damaged"));
     let status = in_time(b.get("copy", &hash, &[a.provider()]))
         .await
         .unwrap_err();
     assert_eq!(status.code(), Code::NotFound, "{status}");
-    assert!(status.message().contains("not what was shared"), "{status}");
-    assert_eq!(b.images.list(String::new()).await.unwrap().images, []);
 
-    // Different content needs another name.
-    let status = in_time(a.share("base", "base")).await.unwrap_err();
-    assert_eq!(status.code(), Code::AlreadyExists, "{status}");
-    // The original content matches the record again.
-    bytes[5 * MIB] ^= 1;
-    a.write("base", &bytes);
     let done = in_time(a.share("base", "base")).await.unwrap();
-    assert_eq!(
-        (done.image.hash.as_str(), done.image.state),
-        (&*hash, ImageState::Ready)
-    );
+    assert_eq!(done.image.state, ImageState::Ready);
+    assert_eq!(fs::read(copy).unwrap(), bytes);
     in_time(b.get("copy", &hash, &[a.provider()]))
         .await
         .unwrap();
-
-    // A deleted file makes the image unavailable as well.
-    fs::remove_file(a.folder.path().join("images/base")).unwrap();
-    let image = a.images.describe("base".into()).await.unwrap().image;
-    assert_eq!(image.state, ImageState::Changed);
-    // The fetched copy on b does not depend on the file on a.
-    assert!(b.host.file(&hash).await.is_ok());
 }
 
 #[tokio::test]
-async fn either_of_two_files_with_the_same_content_suffices() {
-    for gone in ["one", "two"] {
-        let (a, b) = (Node::new().await, Node::new().await);
-        let bytes = content(6, 5 * MIB);
-        let hash = in_time(a.add_image("one", &bytes)).await;
-        assert_eq!(in_time(a.add_image("two", &bytes)).await, hash);
-        for name in ["one", "two"] {
-            assert!(!in_time(a.share(name, name)).await.unwrap().changed);
-        }
-        fs::remove_file(a.folder.path().join("images").join(gone)).unwrap();
-        for image in a.images.list(String::new()).await.unwrap().images {
-            assert_eq!(image.state, ImageState::Ready, "{image:?}");
-            assert_ne!(image.file, gone);
-        }
-        assert_eq!(fs::read(a.host.file(&hash).await.unwrap()).unwrap(), bytes);
-        in_time(b.get("copy", &hash, &[a.provider()]))
+async fn files_that_are_no_whole_disks_are_refused() {
+    let node = Node::new().await;
+    // The table of this qcow2 file lies beyond its end.
+    let mut truncated = vec![0; 4096];
+    truncated[..8].copy_from_slice(b"QFI\xfb\0\0\0\x03");
+    (truncated[23], truncated[39], truncated[45]) = (16, 1, 3);
+    for (start, format, why) in [
+        (&truncated[..], ImageFormat::Qcow2, "is truncated"),
+        (b"\xfd7zXZ\0", ImageFormat::Raw, "unpack it first"),
+        (b"conectix", ImageFormat::Raw, "another hypervisor"),
+        (b"<!DOCTYPE html>", ImageFormat::Raw, "a web page"),
+    ] {
+        node.write("file", &[start, &[0; 4096]].concat());
+        let status = in_time(share(&node.images, "file", "file", format, &[]))
             .await
-            .unwrap();
-        // A file with other content must not be taken for the image.
-        a.write(gone, &content(7, 5 * MIB));
-        let image = a.images.describe("one".into()).await.unwrap().image;
-        assert_eq!(image.state, ImageState::Changed);
+            .unwrap_err();
+        assert!(status.message().contains(why), "{status}");
     }
 }
 
@@ -194,6 +208,7 @@ async fn a_qcow2_file_keeps_its_format() {
     bytes[..104].fill(0);
     bytes[..4].copy_from_slice(b"QFI\xfb");
     bytes[7] = 3;
+    bytes[23] = 16;
     bytes[28] = 1;
     a.write("disk.qcow2", &bytes);
     let shared = share(&a.images, "disk", "disk.qcow2", ImageFormat::Qcow2, &[]);

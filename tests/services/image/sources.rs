@@ -86,7 +86,7 @@ async fn images_come_only_from_configured_providers() {
     relayed.relay = format!("http://{}", tcp.local_addr().unwrap());
 
     let known = [a.provider()];
-    let b = Node::with(|config| config.providers(known.clone())).await;
+    let b = Node::limited(|config| config.providers(known.clone())).await;
     for (named, setting) in [
         (other.provider(), "images.providers"),
         (by_key(&other.provider()), "images.providers"),
@@ -106,18 +106,18 @@ async fn images_come_only_from_configured_providers() {
 
     // The address of a configured provider is known. A caller may name it nevertheless, and the node itself as well.
     for provider in [by_key(&a.provider()), a.provider()] {
-        let node = Node::with(|config| config.providers(known.clone())).await;
+        let node = Node::limited(|config| config.providers(known.clone())).await;
         let named = [node.provider(), provider];
         in_time(node.get("copy", &hash, &named)).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_node_with_roles_fetches_only_from_configured_providers() {
+async fn a_node_fetches_only_from_configured_providers() {
     let a = Node::new().await;
     let hash = in_time(a.add_image("base", &content(18, MIB))).await;
     let access = Access::new(Peers::default(), Policy::new());
-    let b = Node::with(|config| config.access(&access)).await;
+    let b = Node::limited(|config| config).await;
     let status = in_time(b.get("copy", &hash, &[a.provider()])).await;
     let status = status.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
@@ -126,7 +126,7 @@ async fn a_node_with_roles_fetches_only_from_configured_providers() {
         |config, _| config.any_provider(),
     ];
     for edit in edits {
-        let b = Node::with(|config| edit(config, a.provider()).access(&access)).await;
+        let b = Node::limited(|config| edit(config, a.provider()).access(&access)).await;
         in_time(b.get("copy", &hash, &[a.provider()]))
             .await
             .unwrap();
@@ -143,7 +143,7 @@ async fn reported_providers_are_used_only_if_they_are_configured() {
         .unwrap();
     let both = [a.provider(), b.provider()];
     for known in [&both[..1], &both] {
-        let c = Node::with(|config| config.providers(known.to_vec())).await;
+        let c = Node::limited(|config| config.providers(known.to_vec())).await;
         let got = in_time(c.get("copy", &hash, &[by_key(&a.provider())])).await;
         let (_, progress) = got.unwrap();
         let mut keys: Vec<_> = progress.sources.iter().map(|it| &it.key).collect();

@@ -89,7 +89,10 @@ async fn a_backup_has_the_disks_of_one_instant() {
     let written = latest(&ours) - before;
     println!("128 MiB were copied in {took:?}, while the guest wrote {written} times");
     assert_eq!(backup.machines, ["file", "rests", "runs"]);
-    assert_eq!(backup.files, ["raw"]);
+    assert_eq!(
+        Vec::from_iter(backup.files.iter().map(|it| &it.0)),
+        ["nano.elf"]
+    );
     assert_eq!(backup.without_snapshots, ["runs"]);
     let [first, second] = overlays(&copy, &runs).map(|disk| latest_of_instant(&disk));
     assert!([second, second + 1].contains(&first), "{first} {second}");

@@ -115,7 +115,7 @@ async fn served(node: &Node, key: &SecretKey, keys: &[SecretKey]) -> ServerHandl
     fs::write(&file, text).unwrap();
     let access = Access::new(Peers::load(file).unwrap(), Policy::new());
     let router = Router::new().add(node.host.server()).layer(access);
-    IrohServer::new(router).spawn(endpoint_of(key.clone()).await)
+    IrohServer::new(router.allow_everyone()).spawn(endpoint_of(key.clone()).await)
 }
 
 fn change() -> Change {

@@ -178,13 +178,34 @@ async fn a_disk_of_two_machines_is_copied() {
     let (a, b) = (&pair.a, &pair.b);
     create(a, "web").await;
     let spec = VmSpec {
-        // The same file under another spelling of its path.
-        disks: vec![file("deep//qcow2", DiskFormat::Qcow2)],
+        disks: vec![Disk {
+            read_only: true,
+            ..file("link", DiskFormat::Qcow2)
+        }],
         ..nano()
     };
-    soon(a.vms.create("other".into(), spec, Change::default()))
-        .await
-        .unwrap();
+    // The host refuses a second user of the file, so the link appears later.
+    let link = a.folder.0.join("images/link");
+    let relink = || std::os::unix::fs::symlink("deep/qcow2", &link).unwrap();
+    let create_other = || {
+        soon(
+            a.vms
+                .create("other".into(), spec.clone(), Change::default()),
+        )
+    };
+    relink();
+    assert!(
+        create_other()
+            .await
+            .unwrap_err()
+            .message()
+            .contains("is a disk of the machine web")
+    );
+    fs::remove_file(&link).unwrap();
+    fs::copy(a.folder.0.join("images/deep/qcow2"), &link).unwrap();
+    create_other().await.unwrap();
+    fs::remove_file(&link).unwrap();
+    relink();
     let mut events = soon(a.vms.watch(None)).await.unwrap();
     migrate(a, "web", "b", MigrationMode::Cold).await;
     until_moved(&mut events).await;
@@ -375,6 +396,9 @@ async fn a_running_machine_with_snapshots_stays() {
     };
     let a = &pair.a;
     create(a, "disks").await;
+    soon(a.vms.delete("disks".into(), false, Change::default()))
+        .await
+        .unwrap();
     let spec = VmSpec {
         disks: vec![file("deep/qcow2", DiskFormat::Qcow2)],
         ..nano()
@@ -396,7 +420,7 @@ async fn a_running_machine_with_snapshots_stays() {
     let vm = until_vm(&a.vms, "web", |vm| vm.state != VmState::Migrating).await;
     let message = vm.reason.unwrap().message;
     assert_eq!(vm.state, VmState::Running);
-    assert!(message.contains("delete them"), "{message}");
+    assert!(message.contains("the snapshots s of web"), "{message}");
 }
 
 /// Listing the snapshots of a machine must not publish a disk that is still arriving.

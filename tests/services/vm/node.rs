@@ -291,7 +291,7 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) async fn of(vms: &VmsClient, name: &str) -> Self {
-        let (input, requests) = Streaming::channel(4);
+        let (input, requests) = Streaming::strict_channel(4);
         let first = ConsoleRequest {
             name: name.into(),
             data: Bytes::new(),

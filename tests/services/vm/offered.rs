@@ -43,7 +43,7 @@ impl SentMachine {
 
 /// Offers a stopped machine, and sends its record as `last`. Returns when the node has taken or refused the machine.
 async fn send(vms: &VmsClient, machine: &SentMachine, last: &SentMachine) -> Result<()> {
-    let (parts, requests) = Streaming::channel(2);
+    let (parts, requests) = Streaming::strict_channel(2);
     let offer = TransferOffer {
         migration: MIGRATION.to_owned(),
         mode: MigrationMode::Cold,

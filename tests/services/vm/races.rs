@@ -1,18 +1,27 @@
-//! Race conditions, tested with a hypervisor that blocks at the critical point. That hypervisor also shows that
+//! Race conditions, most of them tested with a hypervisor that blocks at the critical point. That hypervisor also shows that
 //! implementations other than QEMU are possible.
 
-use std::time::Duration;
+use std::{
+    fs,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
-use blixard_harness::net::soon;
+use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{Channel, Code, Memory, Router, Status};
 use blixard_services::vm::{
-    Cause, Change, DesiredState, HealthCheck, HostConfig, MigrationMode, Probe, Reason,
-    RecoveryPolicy, VmEvent, VmHealth, VmState, Vms, VmsClient, backend::GuestState,
+    Cause, Change, DesiredState, Disk, DiskFormat, HealthCheck, HostConfig, MigrationMode, Probe,
+    Reason, RecoveryPolicy, VmEvent, VmHealth, VmSpec, VmState, Vms, VmsClient,
+    backend::GuestState,
 };
 
 use crate::vm::{
     fake::Fake,
-    node::{Folder, nano, until, until_gone, until_vm, within_a_minute},
+    node::{Folder, Node, nano, until, until_gone, until_vm, within_a_minute},
 };
 
 const ZERO: Option<Duration> = Some(Duration::ZERO);
@@ -316,4 +325,47 @@ async fn a_guest_that_powers_off_before_its_migration_has_stopped() {
     let ended = ended.await;
     assert_eq!(ended.state, VmState::Stopped);
     assert_eq!(ended.reason.unwrap().cause, Cause::GuestShutdown);
+}
+
+#[tokio::test]
+async fn a_guest_changes_to_a_copy_that_is_completed_during_the_lookup_of_its_base() {
+    if !installed("qemu-system-x86_64") {
+        return;
+    }
+    let folder = Folder::new();
+    let [source, copy] = ["source", "copy"].map(|name| folder.0.join(name));
+    for file in [&source, &copy] {
+        fs::write(file, vec![7; 1 << 20]).unwrap();
+    }
+    let [is_due, is_copied] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let find = {
+        let (is_due, is_copied, source) = (is_due.clone(), is_copied.clone(), source.clone());
+        move |_| {
+            let was_copied = is_copied.fetch_or(is_due.load(SeqCst), SeqCst);
+            std::future::ready(Ok(if was_copied { &copy } else { &source }.clone()))
+        }
+    };
+    let is_image = move |file: &Path| file.ends_with("source") && !is_copied.load(SeqCst);
+    let config = folder.config().bases(find, is_image);
+    let node = Node::with(folder, config).await;
+    let disks = vec![Disk {
+        base: "07".repeat(32),
+        format: DiskFormat::Raw,
+        ..Disk::default()
+    }];
+    node.create("a", VmSpec { disks, ..nano() }).await;
+    let pid = node.start("a").await.process.unwrap().pid;
+    let reads = |name: &str| {
+        let mut open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
+        open.any(|entry| fs::read_link(entry.path()).is_ok_and(|file| file.ends_with(name)))
+    };
+    assert!(reads("source"));
+
+    is_due.store(true, SeqCst);
+    let changed = within_a_minute(async {
+        while reads("source") {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    assert!(changed.await.is_some() && reads("copy"));
 }

@@ -17,7 +17,7 @@ use std::{
 use blixard_harness::{net::soon, tools::installed};
 use blixard_rpc::{
     Channel, Dispatch, Memory, Message as _, Result,
-    call::{Body, BodyStream, Request, Response},
+    call::{Amount, Body, BodyStream, Part, Request, Response},
 };
 use blixard_services::vm::{
     Change, Disk, DiskFormat, HostConfig, MigrationMode, Qemu, ReceiveResponse, TransferAnswer,
@@ -206,9 +206,11 @@ struct Unread {
 }
 
 impl BodyStream for Unread {
-    fn poll_message(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         let ready = self.get_mut().ready.take();
-        ready.map_or(Poll::Pending, |ready| Poll::Ready(Some(Ok(ready))))
+        ready
+            .map_or(Poll::Pending, |ready| Poll::Ready(Some(Ok(ready))))
+            .map(Part::of)
     }
 }
 
@@ -220,17 +222,17 @@ async fn disks_are_sent_in_turn_and_reading_ends_with_the_migration() {
     let busy = Channel::new(Memory::new(Busy(Arc::clone(&offered))));
     let host = HostConfig::default().nodes(move |_| Ok(busy.clone()));
     let node = Node::hosted(folder, config, host).await;
-    let path = node.folder.0.join("images/disk");
-    // Much more than fits into the queues between the nodes.
-    fs::write(&path, vec![1; 16 << 20]).unwrap();
-    let disk = Disk {
-        image: "disk".into(),
-        format: DiskFormat::Raw,
-        ..Disk::default()
-    };
     let names: Vec<String> = (0..2 * MAX_DISKS_SENT).map(|it| format!("m{it}")).collect();
+    let path = |name| node.folder.0.join("images").join(name);
+    let sent = || names.iter().map(|it| opened(&path(it))).sum::<usize>();
     for name in &names {
-        let disks = vec![disk.clone()];
+        // Much more than fits into the queues between the nodes.
+        fs::write(path(name), vec![1; 16 << 20]).unwrap();
+        let disks = vec![Disk {
+            image: name.clone(),
+            format: DiskFormat::Raw,
+            ..Disk::default()
+        }];
         let spec = VmSpec { disks, ..nano() };
         let created = node.vms.create(name.clone(), spec, Change::default());
         soon(created).await.unwrap();
@@ -242,10 +244,10 @@ async fn disks_are_sent_in_turn_and_reading_ends_with_the_migration() {
     // A cancelled migration makes room for the next one.
     for cancelled in 0..=names.len() {
         let expected = MAX_DISKS_SENT.min(names.len() - cancelled);
-        until(|| opened(&path) >= expected).await;
+        until(|| sent() >= expected).await;
         // Blocking tasks begin in the order in which they were spawned.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
-        until(|| opened(&path) <= expected).await;
+        until(|| sent() <= expected).await;
         let Some(name) = names.get(cancelled) else {
             break;
         };

@@ -78,7 +78,7 @@ async fn invalid_names_are_refused() {
             vms.restore_snapshot(name(), snapshot(), change())
                 .await
                 .map(drop),
-            vms.delete_snapshot("a".into(), name(), change())
+            vms.delete_snapshot(name(), snapshot(), change())
                 .await
                 .map(drop),
             vms.list_snapshots(name()).await.map(drop),

@@ -13,9 +13,8 @@ use std::{
 
 use blixard_rpc::{
     Channel, Dispatch, Memory, Message as _, Peer, Result, Router, Status, Streaming,
-    call::{Body, BodyStream, Request, Response},
+    call::{Amount, Body, BodyStream, Part, Request, Response},
     codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
 };
 use blixard_services::{
     auth::{Access, Peers, Policy},
@@ -24,7 +23,7 @@ use blixard_services::{
         VmEvent, VmHost, VmState, Vms, VmsClient, WatchResponse,
     },
 };
-use bytes::Bytes;
+
 use tokio::time::{sleep, timeout};
 
 use crate::vm::{
@@ -53,12 +52,8 @@ impl Dispatch for Link {
         self.router.dispatch(request).await
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.router.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.router.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.router)
     }
 }
 
@@ -69,14 +64,14 @@ struct Parts {
 }
 
 impl BodyStream for Parts {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         let this = self.get_mut();
         let message = this.body.poll_next(cx);
         if let Poll::Ready(Some(Ok(message))) = &message {
             let request = ReceiveRequest::decode(this.codec, message.clone()).unwrap();
             (this.before)(&request.part);
         }
-        message
+        message.map(Part::of)
     }
 }
 

@@ -1,5 +1,5 @@
-/* Multiboot guest that sends one UDP datagram to 10.0.2.2:PORT through a legacy virtio network card, and then prints SENT.
-   With NAT, that address is the loopback interface of the node. */
+/* Multiboot guest that sends one UDP datagram to TO:PORT through a legacy virtio network card, and then prints SENT.
+   SUM is the checksum of the IPv4 header. */
         .code32
         .globl _start
         .long 0x1BADB002, 0, -0x1BADB002
@@ -33,7 +33,7 @@ _start: mov $0x80000000 - 0x800, %ebx
 sent:   .ascii "SENT\n"
 packet: .skip 10                                                    /* virtio */
         .byte 0x52,0x55,10,0,2,2, 0x52,0x54,0,0x12,0x34,0x56, 8,0   /* Ethernet */
-        .byte 0x45,0, 0,32, 0,0, 0,0, 64,17, 0x62,0xbd, 10,0,2,15, 10,0,2,2   /* IPv4 */
+        .byte 0x45,0, 0,32, 0,0, 0,0, 64,17, SUM, 10,0,2,15, TO   /* IPv4 */
         .byte 0x10,0, PORT >> 8,PORT & 255, 0,12, 0,0               /* UDP */
         .ascii "ping"
 end:

@@ -231,11 +231,21 @@ async fn a_restore_of_disks_that_are_in_use_changes_nothing() {
     }
     let node = Node::of(Folder::new()).await;
     let vm = with_snapshot(&node).await;
-    for (name, mut disk) in ["b", "c"].into_iter().zip(vm.spec.disks) {
-        disk.read_only = name == "c";
-        let disks = vec![disk];
-        node.create(name, VmSpec { disks, ..nano() }).await;
-        node.start(name).await;
+    for (options, disk) in [&[][..], &["-r"]].into_iter().zip(vm.spec.disks) {
+        // The program has opened the disk when it prints its prompt.
+        let mut user = tokio::process::Command::new("qemu-io")
+            .args(options)
+            .args(["-f", "qcow2"])
+            .arg(node.folder.0.join("images").join(disk.image))
+            .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        soon(tokio::io::AsyncReadExt::read_u8(
+            user.stdout.as_mut().unwrap(),
+        ))
+        .await
+        .unwrap();
         let restored = node
             .vms
             .restore_snapshot("a".into(), "s".into(), Change::default());
@@ -244,7 +254,7 @@ async fn a_restore_of_disks_that_are_in_use_changes_nothing() {
             Code::FailedPrecondition,
             "another process uses the disk",
         );
-        node.stop(name).await;
+        soon(user.wait()).await.unwrap();
         on_disks(&node, "read -P 2 0 4k");
         node.start("a").await;
         node.stop("a").await;

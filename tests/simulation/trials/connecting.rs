@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Channel, Code,
-    backoff::Backoff,
+    Backoff, Channel, Code,
     middleware::{CallPolicy, MethodPolicy, Retry},
     observe::Metrics,
     peers::ChannelState,

@@ -111,6 +111,22 @@ pub async fn failover(sim: &Simulation) -> Rig {
         );
         return rig;
     }
+    if rig.one_in(4) {
+        // A call that waits keeps the channel from becoming idle, so it moves as quickly after any time.
+        let (long, delay) = (
+            caller.start(Shape::Again.taking(20 * SECOND)),
+            SECOND * rig.pick(&[1, 8, 15]),
+        );
+        sleep(delay).await;
+        rig.partition(&rig.hosts[first], rig.host());
+        drop(rig.trouble([first, 2], Kind::Silence));
+        long.await
+            .unwrap()
+            .is_within(Code::Ok, ..delay + 20_750 * MS)
+            .ran(2);
+        rig.heal();
+        return rig;
+    }
     // A side that is busy is not dead. Six calls that move would fill the other side, so at least one stays.
     let mut first_shape = Some(Shape::Once);
     let sent = caller.burst(6, || {

@@ -28,7 +28,7 @@ pub async fn conversation(sim: &Simulation) -> Rig {
     let (seen, mut ends) = tokio::sync::mpsc::unbounded_channel();
     rig.script(async move |_, mut texts| {
         let first = texts.next().await.unwrap()?;
-        let (out, answers) = Streaming::channel(1);
+        let (out, answers) = Streaming::strict_channel(1);
         // This task outlives the handler, and must learn how the requests have ended.
         blixard_rpc::spawn(async move {
             let mut next = Some(Ok(first));
@@ -38,13 +38,14 @@ pub async fn conversation(sim: &Simulation) -> Rig {
                 let _ = out.send(text.clone()).await;
                 next = texts.next().await;
             }
+            out.finish();
             seen.send(next.map(|it| it.is_ok()))
         });
         Ok(answers)
     });
     rig.hosts[caller.from]
         .run(Box::pin(async {
-            let (out, texts) = Streaming::channel(1);
+            let (out, texts) = Streaming::strict_channel(1);
             let mut answers = timeout(SLACK, client(&caller).talk(cx, texts))
                 .await
                 .unwrap()
@@ -64,7 +65,7 @@ pub async fn conversation(sim: &Simulation) -> Rig {
             }
             match ending {
                 0 => {
-                    drop(out);
+                    out.finish();
                     return assert!(answers.next().await.is_none());
                 }
                 1 => {

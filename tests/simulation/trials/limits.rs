@@ -200,7 +200,7 @@ pub async fn connections(sim: &Simulation) -> Rig {
     rig
 }
 
-/// Only incomplete requests and unread responses count against the limits on memory.
+/// Requests that handlers are done with and responses that are read do not count against the limits on memory.
 pub async fn memory(sim: &Simulation) -> Rig {
     let rig = Rig::warm(sim, DIRECT, |it| {
         (it.max_bytes, it.inbound_bytes, it.unread_bytes) = (1 << 20, 700_000, 300_000)

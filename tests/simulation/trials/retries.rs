@@ -1,8 +1,7 @@
 //! Which calls are sent again, when, and to whom.
 
 use blixard_rpc::{
-    Code,
-    backoff::Backoff,
+    Backoff, Code,
     middleware::{CallPolicy, MethodPolicy, Retry},
     testing::Simulation,
 };

@@ -84,6 +84,7 @@ impl Rig {
             is_duplex: style.offers(),
             close: None,
             is_removed: false,
+            is_relayed: false,
         }
     }
 

@@ -296,7 +296,7 @@ mod tests {
     fn over_iroh() {
         block_on(async {
             let endpoint = bind(presets::Minimal, SecretKey::generate()).await.unwrap();
-            let server = IrohServer::new(router()).spawn(endpoint);
+            let server = IrohServer::new(router().allow_everyone()).spawn(endpoint);
             let endpoint = bind(presets::Minimal, SecretKey::generate()).await.unwrap();
             let connection = IrohConnector::new(endpoint).dial(server.peer()).await;
             let client = StoreClient::new(Channel::new(connection.unwrap()));

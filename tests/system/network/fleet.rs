@@ -111,7 +111,7 @@ fn servers_are_discovered_beside_malformed_announcements() {
         ));
         site.run("ip link set near up; ip address add 10.9.0.2/24 dev near; ip route add default dev near");
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let start = || serve(Handler::router()).bind("10.9.0.1:0");
+        let start = || serve(Handler::router()).allow_everyone().bind("10.9.0.1:0");
         let [trusted, other, hidden] = [start().announce(), start().announce(), start()]
             .map(|it| runtime.block_on(it.spawn()).unwrap());
         let forged = SecretKey::generate().public().to_string();
@@ -125,7 +125,7 @@ fn servers_are_discovered_beside_malformed_announcements() {
                 sleep(Duration::from_millis(900));
             }
         });
-        let listed = until(&site, "blixard discover Lasting", &trusted.ticket());
+        let listed = until(&site, "blixard discover Lasting", &announced(&trusted));
         assert!(
             listed.contains(&format!("{forged}: its list of services is malformed")),
             "{listed}"
@@ -152,6 +152,21 @@ fn servers_are_discovered_beside_malformed_announcements() {
     });
 }
 
+/// Returns the ticket of a server without its secret, which no announcement contains.
+fn announced(server: &blixard_rpc::setup::Serving) -> String {
+    use blixard_rpc::transport::iroh::IrohPeer;
+
+    IrohPeer::from(
+        server
+            .ticket()
+            .parse::<IrohPeer>()
+            .unwrap()
+            .address()
+            .clone(),
+    )
+    .ticket()
+}
+
 #[test]
 fn servers_are_discovered_beside_a_vpn() {
     in_lab(&["blixard"], || {
@@ -167,7 +182,7 @@ fn servers_are_discovered_beside_a_vpn() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let server = serve(Handler::router()).bind("10.9.0.1:0").announce();
         let server = runtime.block_on(server.spawn()).unwrap();
-        until(&site, "blixard discover", &server.ticket());
+        until(&site, "blixard discover", &announced(&server));
     });
 }
 
@@ -180,7 +195,7 @@ fn a_flood_of_announcements_empties_the_cache_and_keeps_the_list() {
                   ip address add 10.9.0.1/24 dev near; ip route add default dev near",
         );
         block_on(async {
-            let server = serve(Handler::router())
+            let server = serve(Handler::router().allow_everyone())
                 .bind("10.9.0.1:0")
                 .announce()
                 .spawn()
@@ -280,6 +295,7 @@ fn a_key_is_found_at_an_own_dns_server() {
         block_on(async {
             let publisher = PkarrPublisher::builder(url()).addr_filter(AddrFilter::unfiltered());
             let server = serve(Handler::router())
+                .allow_everyone()
                 .address_lookup(publisher)
                 .spawn()
                 .await

@@ -116,8 +116,10 @@ fn transfers_leave_a_throttled_or_narrow_path_for_the_relay() {
     const NARROW: &str = "meta l4proto udp meta length > 1124";
     in_lab(PROGRAMS, || {
         let relay = Relay::plain(Site::public());
+        // On the throttled path, two transfers would need 256 seconds. Larger ones would only measure the processor time that the
+        // unoptimized relay gets beside other tests.
         let cases =
-            [(THROTTLED, 2048), (NARROW, 1024), (NARROW, 2)].map(|it| [("put", it), ("get", it)]);
+            [(THROTTLED, 512), (NARROW, 1024), (NARROW, 2)].map(|it| [("put", it), ("get", it)]);
         each(
             cases.concat(),
             |(direction, (dropped, kib)), client, server| {

@@ -69,7 +69,8 @@ pub(crate) fn until(host: &Host, line: &str, part: &str) -> String {
 }
 
 /// Options of `blixard` for a [`Relay::of_the_manual`].
-pub(crate) const TRUST: &str = "--relay-ca relay-ca.pem --relay-token-file relay-token";
+pub(crate) const TRUST: &str =
+    "--relay-ca relay-ca.pem --relay-token-file relay-token --relay-token-for $(cat relay-url)";
 
 /// `iroh-relay` at a public site.
 pub(crate) struct Relay {
@@ -85,7 +86,9 @@ impl Relay {
         let (site, (prepare, command)) =
             (Site::public(), manual("relay").rsplit_once('\n').unwrap());
         site.run(&format!("ADDRESS={}\n{prepare}", site.address()));
-        Self::new(format!("https://{}", site.address()), site, command)
+        let url = format!("https://{}", site.address());
+        site.run(&format!("echo {url} >relay-url"));
+        Self::new(url, site, command)
     }
 
     /// Starts a relay without TLS.

@@ -30,12 +30,16 @@ fn the_commands_in_the_manual_give_a_direct_path() {
     in_lab(PROGRAMS, || {
         let (relay, server, client) =
             (Relay::of_the_manual(), behind(Nat::Cone), behind(Nat::Cone));
-        let (expose, doctor) = manual("peers").rsplit_once('\n').unwrap();
+        let (expose, doctor) = manual("peers").split_once("\nblixard doctor").unwrap();
         let address = relay.site.address();
-        let script = format!("ADDRESS={address}; exec {expose}");
+        let script =
+            format!("ADDRESS={address}; CLIENT_KEY=$(blixard key new client.key); exec {expose}");
         fs::write("expose.sh", script).unwrap();
         let exposed = server.start("bash expose.sh");
-        let (_, report) = client.attempt(&format!("TICKET={}; {doctor}", exposed.line()));
+        let (_, report) = client.attempt(&format!(
+            "ADDRESS={address}; TICKET={}; blixard doctor{doctor}",
+            exposed.line()
+        ));
         assert!(
             report
                 .lines()
@@ -112,7 +116,7 @@ fn faults_of_a_relay_are_named() {
         let ping = |options: &str| format!("blixard ping {ticket} -c 1 {options}");
         client.run(&format!(
             "SSL_CERT_FILE=relay-ca.pem {}",
-            ping("--relay-token-file relay-token")
+            ping("--relay-token-file relay-token --relay-token-for $(cat relay-url)")
         ));
         fs::write("wrong", "text").unwrap();
         scope(|scope| {
@@ -120,9 +124,10 @@ fn faults_of_a_relay_are_named() {
                 ("", "unknown authority"),
                 ("--relay-ca relay-ca.pem", "needs a token"),
                 (
-                    "--relay-ca relay-ca.pem --relay-token-file wrong",
+                    "--relay-ca relay-ca.pem --relay-token-file wrong --relay-token-for $(cat relay-url)",
                     "refuses the token",
                 ),
+                ("--relay-token-file relay-token", "--relay-token-for"),
                 ("--relay-ca wrong", "BEGIN CERTIFICATE"),
                 ("--relay-ca missing", "missing"),
                 ("--relay-token-file relay-ca.pem", "one line"),
@@ -181,7 +186,7 @@ fn a_proxy_is_the_only_way_out() {
 
         let (_server, ticket) = serve(&server, &relay.url);
         let address = format!("{}:50051", server.address());
-        let forward = format!("blixard proxy {ticket} {TRUST} --listen");
+        let forward = format!("blixard proxy {ticket} {TRUST} --allow-everyone --listen");
         let grpc = server.start(&format!("{forward} {address}"));
         assert!(grpc.line().contains(&address));
         let through = |user| {
@@ -194,7 +199,7 @@ fn a_proxy_is_the_only_way_out() {
         for target in [
             format!("{ticket} {TRUST}"),
             format!("http://{address}"),
-            format!("dns:///{address}"),
+            format!("dns:///{address} --plaintext"),
         ] {
             let list = format!("blixard list {target}");
             assert!(client.run(&format!("{allowed} {list}")).contains("Lasting"));

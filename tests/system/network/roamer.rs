@@ -35,7 +35,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut network = NetworkConfig::new();
     if let Ok(token) = fs::read_to_string("relay-token") {
         network = network
-            .relay_token(&token)?
+            .relay_token_for(&fs::read_to_string("relay-url")?.trim().parse()?, &token)?
             .relay_ca(&fs::read("relay-ca.pem")?)?;
     }
     if let Ok(seconds) = env::var("MAX_SILENCE") {
@@ -58,9 +58,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let relays = relays.iter().copied().map(parse_relay);
             let network = network.reach(Reach::Relays(relays.collect::<Result<_>>()?));
             let server = serve(Handler::router()).key_file(key_file).network(network);
-            let server = env::var("GRPC")
-                .into_iter()
-                .fold(server, |it, address| it.grpc(address));
+            let server = match env::var("GRPC") {
+                Ok(address) => server.grpc(address).plaintext().allow_everyone(),
+                Err(_) => server,
+            };
             let server = server.spawn().await?;
             println!("{}", server.ticket());
             std::future::pending().await
@@ -137,7 +138,7 @@ async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
         Ok(longest)
     };
     let upload = async {
-        let (sender, numbers) = Streaming::channel(1);
+        let (sender, numbers) = Streaming::strict_channel(1);
         let send = async move {
             for _ in 0..steps {
                 sleep(Duration::from_millis(STEP)).await;
@@ -145,6 +146,7 @@ async fn last(client: &LastingClient<Channel>, millis: u64) -> Result<()> {
                     return;
                 }
             }
+            sender.finish();
         };
         let (sum, ()) = tokio::join!(client.sum(numbers), send);
         assert_eq!(sum?, steps);

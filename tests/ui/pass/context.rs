@@ -10,7 +10,7 @@ trait Who {
     async fn only(&self, cx: &Context) -> Result<String>;
     async fn with_argument(
         &self,
-        context: &blixard_rpc::call::Context,
+        context: &blixard_rpc::Context,
         name: String,
     ) -> Result<String>;
     async fn with_arguments(&self, _: &Context, a: u32, b: u32) -> Result<u32>;

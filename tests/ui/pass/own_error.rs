@@ -54,7 +54,7 @@ impl Bank for Poor {
         Err(BankError::Other("what".into()))
     }
     async fn history(&self) -> Result<Streaming<u64, BankError>> {
-        let (sender, stream) = Streaming::channel(2);
+        let (sender, stream) = Streaming::strict_channel(2);
         sender.send(1).await.unwrap();
         sender.fail(BankError::Broke).await.unwrap();
         Ok(stream)

@@ -95,7 +95,7 @@ impl Bank for Real {
         })
     }
     async fn follow(&self, how: u32) -> Result<Streaming<u64, BankError>> {
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         let error = self.fail(how).await.unwrap_err();
         sender.fail(error).await?;
         Ok(stream)

@@ -1,7 +1,7 @@
-//! A message can have derives and attributes of serde, which do not affect calls. Without them, it behaves as if it had the plain derives.
+//! A message can have derives of serde, and attributes that do not contradict its calls. Without them, it behaves as if it had the plain derives.
 #![deny(warnings)]
 
-use blixard_rpc::{Memory, Result, block_on, iroh_service, message};
+use blixard_rpc::{Memory, Message, Result, RpcError, Status, block_on, codec::Codec, codegen::BytesMut, iroh_service, message};
 use serde::{Deserialize, Serialize};
 use serde_json::{from_str, to_string};
 
@@ -11,7 +11,7 @@ use serde_json::{from_str, to_string};
 pub struct Job {
     job_id: u64,
     #[serde(skip)]
-    #[allow(deprecated)]
+    #[ignore_serde]
     secret: String,
     #[serde(skip)]
     #[not_sent]
@@ -28,8 +28,54 @@ pub struct Owner {
     name: String,
 }
 
-#[iroh_service]
+/// The attribute does not turn the struct into a message with one field.
+#[message]
+#[derive(Serialize)]
+pub struct Count(#[serde(skip)] #[ignore_serde] u32);
+
+/// Without `Serialize`, serde cannot send the field.
+#[message]
+#[derive(Deserialize)]
+pub struct Settings {
+    #[not_sent]
+    pub password: String,
+}
+
+#[cfg_attr(any(), derive(Serialize))]
+#[message]
+pub struct Session {
+    #[not_sent]
+    #[cfg_attr(any(), serde(skip))]
+    pub token: String,
+}
+
+/// A variant whose cause cannot be sent has no detail.
+#[derive(Debug, thiserror::Error, RpcError, Serialize)]
+pub enum Failure {
+    #[error("cannot read")]
+    Io(#[serde(skip)] #[source] std::io::Error),
+    #[error(transparent)]
+    #[serde(skip)]
+    Other(Status),
+}
+
+#[message]
+#[derive(Debug, PartialEq)]
+pub struct User {
+    name: String,
+    #[not_sent]
+    password: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Team(Job, User);
+
+#[iroh_service(serde)]
 pub trait Jobs {
+    async fn team(&self, team: Team) -> Result<String> {
+        Ok(format!("{:?} {:?}", team.0.cache, team.1.password))
+    }
+
     async fn echo(&self, job: Job) -> Result<Job> {
         Ok(job)
     }
@@ -58,6 +104,11 @@ fn main() {
     let job = Job { job_id: 1, secret: "kept".into(), cache: Some(std::time::Instant::now()), owner: Owner { name: "Ada".into() } };
     assert_eq!(to_string(&job).unwrap(), r#"{"jobId":1,"NAME":"Ada"}"#);
     let jobs = JobsClient::new(Memory::new(JobsServer::new(())));
+    let team = Team(job.clone(), User { name: "Ada".into(), password: "private".into() });
+    assert_eq!(block_on(jobs.team(team)).unwrap(), r#"None """#);
+    let mut count = BytesMut::new();
+    Count(7).encode(Codec::Postcard, &mut count).unwrap();
+    assert_eq!(count[..], [8, 7]);
     assert_eq!(block_on(jobs.echo(job.clone())).unwrap(), Job { cache: None, ..job });
 
     for (text, is_valid) in [

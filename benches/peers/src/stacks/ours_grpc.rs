@@ -23,7 +23,10 @@ impl<const TLS: bool> Stack for OursGrpc<TLS> {
     type Client = BenchClient;
 
     async fn start(net: Net) -> Outcome<Self> {
-        let (mut server, mut connector) = (GrpcServer::new(router()), GrpcConnector::new());
+        let (mut server, mut connector) = (
+            GrpcServer::new(router().allow_everyone()).plaintext(),
+            GrpcConnector::new(),
+        );
         if TLS {
             let secrets = Secrets::shared()?;
             let (certificate, key) = (secrets.certificate.as_bytes(), secrets.key.as_bytes());

@@ -34,7 +34,8 @@ impl<const OTHERS: usize, const POOLED: bool> Stack for OursIroh<OTHERS, POOLED>
         let router = others().take(OTHERS).fold(router(), |router, other| {
             router.add_dispatch(other, Router::new())
         });
-        let server = IrohServer::with_config(router, config).spawn(endpoint(net, ALPN).await?);
+        let server = IrohServer::with_config(router.allow_everyone(), config)
+            .spawn(endpoint(net, ALPN).await?);
         Ok(Self {
             connector: IrohConnector::new(endpoint(net, ALPN).await?),
             peer: address(net, server.endpoint()),

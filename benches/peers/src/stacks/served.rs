@@ -32,9 +32,9 @@ impl<const GRPC: bool, const TLS: bool> Served<GRPC, TLS> {
         let server = serve(router);
         let server = match (GRPC, TLS) {
             (false, _) => server.bind(net.bind()),
-            (true, false) => server.without_iroh().grpc(net.bind()),
+            (true, false) => server.allow_everyone().plaintext().grpc(net.bind()),
             (true, true) => server
-                .without_iroh()
+                .allow_everyone()
                 .grpc_with(net.bind(), |it| GrpcServer::new(it).tls(tls)),
         };
         let server = server.spawn().await?;

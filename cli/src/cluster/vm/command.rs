@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use blixard_node::admin::last_copy::{confirm, is_attended};
-use blixard_services::vm::{Change, MigrationMode, VmState, Vms as _};
+use blixard_node::admin::consent::confirm;
+use blixard_services::{
+    loss::Action,
+    vm::{Change, MigrationMode, VmState, Vms as _},
+};
 use clap::{Args, Subcommand};
-use serde_json::json;
 
 use super::{
     console,
@@ -32,7 +34,7 @@ pub(crate) enum Vm {
     /// Start a machine, and wait until it runs
     #[command(after_help = "Examples:\n  blixard vm start web")]
     Start(Name),
-    /// Press the power button of a machine, and wait until it has stopped
+    /// Press the power button of a machine, and wait until it has stopped; fail if its guest still runs after 30 seconds
     #[command(after_help = "Examples:\n  blixard vm stop web --grace 2m")]
     Stop(Stop),
     /// Stop a machine, and start it again
@@ -44,12 +46,15 @@ pub(crate) enum Vm {
     /// Resume a paused machine
     #[command(after_help = "Examples:\n  blixard vm resume web")]
     Resume(Name),
-    /// Delete a machine with its changes to base images
+    /// Delete a machine; its changes to base images stay in the trash for some days
     #[command(after_help = "Examples:\n  blixard vm delete web")]
     #[command(visible_alias = "rm")]
     Delete {
         #[command(flatten)]
         name: Name,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
         /// Also delete a machine that runs, and do not ask
         #[arg(long)]
         force: bool,
@@ -91,7 +96,7 @@ pub(crate) enum Vm {
 pub(crate) struct Stop {
     #[command(flatten)]
     name: Name,
-    /// Time after which the machine is switched off [default: 30s]
+    /// Switch the machine off if its guest still runs after this time
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     grace: Option<Duration>,
     /// Switch the machine off at once
@@ -144,32 +149,22 @@ impl Vm {
                 it.wait(it.vms.resume(it.name(), change).await?.vm, running)
                     .await
             }
-            Self::Delete { name, force } => {
-                if lost::forget(&name, nodes).await? {
+            Self::Delete { name, yes, force } => {
+                if lost::forget(&name, nodes, yes || force).await? {
                     return Ok(());
                 }
                 let it = name.find(nodes).await?;
-                let has_changes = it.vm.state != VmState::Created
-                    && it
-                        .vm
-                        .spec
-                        .disks
-                        .iter()
-                        .any(|it| !it.base.is_empty() && !it.read_only);
-                if has_changes && !force && it.vm.process.is_none() {
-                    let loss = format!(
-                        "deletes the disks and snapshots of {}, of which the cluster has no copy",
-                        it.vm.name
-                    );
-                    if is_attended() {
-                        confirm(&format!("This {loss}")).map_err(failure)?;
-                    } else {
-                        let warning = format!("this {loss}");
-                        nodes.output.aside(
-                            &json!({ "warning": warning }),
-                            [format!("warning: {warning}")],
-                        );
-                    }
+                // The node itself refuses a machine that runs.
+                if !yes && !force && it.vm.process.is_none() {
+                    confirm(
+                        &nodes
+                            .admin
+                            .losses(it.node, Action::DeleteMachine(it.name()))
+                            .await,
+                        false,
+                        "--yes",
+                    )
+                    .map_err(failure)?;
                 }
                 it.wait(
                     it.vms.delete(it.name(), force, change).await?.vm,

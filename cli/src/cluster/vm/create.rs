@@ -2,13 +2,12 @@
 
 use std::cmp::Reverse;
 
-use blixard_rpc::{Code, Status};
+use blixard_rpc::Status;
 use blixard_services::{
     image::{ImageFormat, ImageState},
     vm::{Change, Disk, DiskFormat, Hardware, KernelBoot, VmSpec, Vms as _, VmsClient},
 };
 use clap::Args;
-use serde_json::json;
 
 use super::{
     machine::{Machine, Name},
@@ -73,7 +72,14 @@ impl Create {
         let hardware = network::hardware(self.network, self.bridge.as_deref(), &self.port);
         let (node, base) = self.place(nodes, &hardware).await?;
         network::check(nodes, node, &hardware).await?;
-        let was_lost = self.name.check_gone(&nodes.all()).await?;
+        if self.name.check_gone(&nodes.all()).await?
+            && self.name.owners(&nodes.quietly()).await?.found.is_empty()
+        {
+            let name = &self.name.name;
+            return Err(Error::failed(format!(
+                "{name} is lost: `blixard vm recreate {name}` creates it again, and `blixard vm delete {name}` frees its name"
+            )));
+        }
         let spec = VmSpec {
             cpus: self.cpus,
             memory_bytes: self.memory,
@@ -87,47 +93,23 @@ impl Create {
             ..VmSpec::default()
         };
         let (vms, name) = (VmsClient::new(nodes.channel(node)), self.name.name);
-        let mut is_old_node = false;
-        let created = match vms
-            .create_with_hardware(
-                name.clone(),
-                spec.clone(),
-                hardware.clone(),
-                Change::default(),
-            )
+        let created = vms
+            .create_with_hardware(name.clone(), spec, hardware.clone(), Change::default())
             .await
+            .map_err(|it| of_node(node, it))?;
+        // A node of 0.1.2 compares only the specification.
+        if !created.changed
+            && !vms
+                .get_hardware(name.clone())
+                .await?
+                .hardware
+                .has(&hardware)
         {
-            // A node up to 0.1.1 creates an isolated machine, which the edit below completes.
-            Err(status) if status.code() == Code::Unimplemented => {
-                is_old_node = true;
-                vms.create(name, spec, Change::default())
-                    .await
-                    .map(|it| (it.vm, it.changed))
-            }
-            created => created.map(|it| (it.vm, it.changed)),
-        };
-        let (vm, is_new) = created.map_err(|it| of_node(node, it))?;
-        if is_new && was_lost {
-            let warning = "the new machine replaces a lost one; `blixard vm restore` reads its data from a backup";
-            nodes.output.aside(
-                &json!({ "warning": warning }),
-                [format!("warning: {warning}")],
-            );
+            return Err(Error::failed(format!(
+                "node {node} has a machine {name} with another network: edit or delete it, or use another name"
+            )));
         }
-        let mut machine = Machine::new(nodes, node, vm);
-        let needs_edit = if is_new {
-            is_old_node && matches!(self.network, Some(NetworkKind::Nat))
-        } else {
-            // An existing machine has kept its network and the addresses of its ports.
-            self.network.is_some()
-                || hardware.needs_check()
-                || !is_old_node && !self.port.is_empty()
-        };
-        if needs_edit {
-            machine.vm = machine
-                .edit(machine.vm.spec.clone(), hardware.clone())
-                .await?;
-        }
+        let machine = Machine::new(nodes, node, created.vm);
         network::warn(&machine, &hardware).await;
         machine.finish(self.start).await
     }
@@ -179,9 +161,16 @@ impl Create {
             ))
         });
         let owner = owners.found.first().map(|it| it.0);
+        let offers = offers.await?.found;
+        let mut bases = offers.iter().filter_map(|(_, (_, base))| base.as_ref());
+        if let (Some(name), Some(first)) = (&self.image, bases.next())
+            && bases.any(|it| it != first)
+        {
+            return Err(Error::failed(format!(
+                "the nodes have different images named {name:?}: see `blixard image ls`, and remove the wrong ones or choose a node with --node"
+            )));
+        }
         let offers = offers
-            .await?
-            .found
             .into_iter()
             .filter(|it| owner.is_none_or(|owner| owner == it.0));
         // If only such nodes remain, the chosen one says why it refuses.

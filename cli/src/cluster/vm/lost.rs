@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use blixard_node::{
+    admin::consent::confirm,
     backup,
     control::{Control as _, ControlClient, Fate},
 };
@@ -36,7 +37,7 @@ pub(crate) struct Recreate {
 impl Recreate {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         let selected: Vec<_> = nodes.selected().collect();
-        let created = backup::recreate_with(
+        let created = backup::recreate(
             &nodes.admin,
             &self.name.name,
             &selected,
@@ -126,15 +127,25 @@ impl Adopt {
 }
 
 /// Deletes a machine if it is lost, and no other has its name. Returns whether it did.
-pub(super) async fn forget(name: &Name, nodes: &Nodes) -> Result<bool> {
+pub(super) async fn forget(name: &Name, nodes: &Nodes, is_confirmed: bool) -> Result<bool> {
     let known = name.known(nodes).await;
     if known.iter().all(|it| it.fate == Fate::Lost)
         && !known.is_empty()
         && name.check_gone(nodes).await?
-        && let Some(node) = backup::forget(&nodes.admin, &known).await?
     {
-        print_event(nodes.output, node, &VmEvent::Removed(name.name.clone()))?;
-        return Ok(true);
+        confirm(
+            &[format!(
+                "the lost machine {}, which `blixard vm recreate` could create again",
+                name.name
+            )],
+            is_confirmed,
+            "--yes",
+        )
+        .map_err(failure)?;
+        if let Some(node) = backup::forget(&nodes.admin, &known).await? {
+            print_event(nodes.output, node, &VmEvent::Removed(name.name.clone()))?;
+            return Ok(true);
+        }
     }
     Ok(false)
 }

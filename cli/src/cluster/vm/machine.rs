@@ -1,7 +1,6 @@
 //! [`Machine`]: finds a machine in the cluster, and waits for the effect of a change.
 
 use blixard_node::control::{ControlClient, Fate, Placed, check_gone};
-use blixard_rpc::Code;
 use blixard_services::vm::{
     Change, Hardware, MigrationPhase, Vm, VmEvent, VmSpec, VmState, Vms as _, VmsClient,
 };
@@ -30,7 +29,7 @@ impl Name {
             .iter()
             .filter(|it| it.fate == Fate::Kept && nodes.admin.channels.contains_key(&it.node))
             .collect();
-        // The cluster may not know the latest move, nor the machines of nodes with an earlier release.
+        // The cluster may not know the latest move.
         let mut owners = self
             .owners(&if kept.len() == 1 {
                 nodes.waiting_for(kept[0].node)
@@ -106,15 +105,7 @@ impl Name {
     /// Checks that no member still has the guest or the disks of a lost machine with this name. Returns whether there is a lost machine.
     pub(super) async fn check_gone(&self, nodes: &Nodes) -> Result<bool> {
         let name = &self.name;
-        let mut lost = match nodes.admin.machines(Some(name)).await {
-            // Nodes from before commit `c824683` have no registry, and deny methods that they do not know.
-            Err(status)
-                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-            {
-                Vec::new()
-            }
-            known => known?,
-        };
+        let mut lost = nodes.admin.machines(Some(name)).await?;
         lost.retain(|it| it.fate == Fate::Lost && nodes.is_selected(it.node));
         for it in &lost {
             if let Some(channel) = nodes.admin.channels.get(&it.node) {
@@ -188,14 +179,7 @@ impl Machine {
     /// Changes the machine, unless another request has changed it since it was read.
     pub(super) async fn edit(&self, spec: VmSpec, hardware: Hardware) -> Result<Vm> {
         let change = Change::default().if_version(self.vm.version);
-        match self.vms.edit(self.name(), spec, hardware, change).await {
-            Ok(edited) => Ok(edited.vm),
-            Err(status) if status.code() == Code::Unimplemented => Err(Error::failed(format!(
-                "node {} can neither edit machines nor give them NAT; upgrade the node",
-                self.node
-            ))),
-            Err(status) => Err(status.into()),
-        }
+        Ok(self.vms.edit(self.name(), spec, hardware, change).await?.vm)
     }
 
     /// Follows the machine from the response to a change until it reaches the goal, and prints the result.
@@ -212,7 +196,11 @@ impl Machine {
                         Goal::Deleted => true,
                         Goal::Moved => vm.state == VmState::Migrating,
                         _ => {
-                            vm.desired == changed.desired
+                            // A guest that has not shut down runs again.
+                            !(changed.state == VmState::Stopping
+                                && vm.state == VmState::Running
+                                && vm.process == changed.process)
+                                && vm.desired == changed.desired
                                 && !matches!(vm.state, VmState::Failed | VmState::Unspecified)
                         }
                     };

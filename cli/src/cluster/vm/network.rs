@@ -2,10 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use blixard_rpc::Code;
 use blixard_services::vm::{Hardware, Network, PortForward, Vms as _, VmsClient};
 use clap::ValueEnum;
-use futures_util::future::join_all;
 
 use super::machine::Machine;
 use crate::{
@@ -17,7 +15,7 @@ use crate::{
 pub(super) enum NetworkKind {
     /// Only forwarded ports reach the guest
     Isolated,
-    /// The guest also reaches everything that the node reaches, including its loopback interface
+    /// The guest also reaches everything that the node reaches, except for its loopback interface
     Nat,
 }
 
@@ -65,28 +63,11 @@ pub(super) fn hardware(
     })
 }
 
-/// Checks that `node` supports the hardware, and that no other node would drop it from the registry as the leader.
+/// Checks that `node` supports the hardware.
 pub(super) async fn check(nodes: &Nodes, node: u64, hardware: &Hardware) -> Result<()> {
-    let all = nodes.all();
-    let asked = all.selected().map(async |id| {
-        (
-            id,
-            nodes
-                .promptly(VmsClient::new(nodes.channel(id)).ensure_supported(hardware))
-                .await,
-        )
-    });
-    for (id, answer) in join_all(asked).await {
-        // A node without machines lacks the method in every release.
-        let Err(status) = answer else { continue };
-        if id == node
-            || status.code() == Code::Unimplemented
-                && VmsClient::new(nodes.channel(id)).resources().await.is_ok()
-        {
-            return Err(of_node(id, status));
-        }
-    }
-    Ok(())
+    let vms = VmsClient::new(nodes.channel(node));
+    let checked = nodes.promptly(vms.ensure_supported(hardware)).await;
+    checked.map_err(|status| of_node(node, status))
 }
 
 /// Warns of a port that a guest cannot answer with the settings from DHCP.

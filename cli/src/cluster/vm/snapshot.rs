@@ -1,6 +1,10 @@
 //! `blixard vm snapshot`.
 
-use blixard_services::vm::{Change, Vms as _};
+use blixard_node::admin::consent::confirm;
+use blixard_services::{
+    loss::Action,
+    vm::{Change, Vms as _},
+};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -8,7 +12,7 @@ use super::machine::Name;
 use crate::{
     cluster::{
         format::{age, print_list, size},
-        nodes::Nodes,
+        nodes::{Nodes, failure},
     },
     error::Result,
 };
@@ -20,12 +24,18 @@ pub(crate) enum Snapshot {
     /// Save the disks of a machine, and its memory if it runs
     #[command(after_help = "Examples:\n  blixard vm snapshot create web before-upgrade")]
     Create(Names),
-    /// Return to a snapshot; all later changes of the disks and the memory are lost
+    /// Return to a snapshot; the memory is lost, and a copy of the current disks goes to the trash
     #[command(after_help = "Examples:\n  blixard vm snapshot restore web before-upgrade")]
-    Restore(Names),
-    /// Delete a snapshot
+    Restore {
+        #[command(flatten)]
+        discard: Discard,
+        /// Do not ask before the memory of a running guest is replaced
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete a snapshot; a copy of the disks with the snapshot goes to the trash
     #[command(after_help = "Examples:\n  blixard vm snapshot rm web before-upgrade")]
-    Rm(Names),
+    Rm(Discard),
     /// List snapshots
     #[command(after_help = "Examples:\n  blixard vm snapshot ls web")]
     Ls(Name),
@@ -39,13 +49,39 @@ pub(crate) struct Names {
     snapshot: String,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct Discard {
+    #[command(flatten)]
+    names: Names,
+    /// Keep no copy in the trash, which saves the time and the space for it
+    #[arg(long)]
+    purge: bool,
+}
+
 impl Snapshot {
     pub(super) async fn run(self, nodes: &Nodes) -> Result<()> {
         let (Self::Create(Names { name, .. })
-        | Self::Restore(Names { name, .. })
-        | Self::Rm(Names { name, .. })
+        | Self::Restore {
+            discard:
+                Discard {
+                    names: Names { name, .. },
+                    ..
+                },
+            ..
+        }
+        | Self::Rm(Discard {
+            names: Names { name, .. },
+            ..
+        })
         | Self::Ls(name)) = &self;
         let machine = name.find(nodes).await?;
+        if matches!(self, Self::Restore { yes: false, .. }) && machine.vm.process.is_some() {
+            let lost = nodes
+                .admin
+                .losses(machine.node, Action::RestoreSnapshot(machine.name()))
+                .await;
+            confirm(&lost, false, "--yes").map_err(failure)?;
+        }
         let (vms, name, change) = (&machine.vms, machine.name(), Change::default());
         let (changed, names, [done, unchanged]) = match self {
             Self::Create(it) => (
@@ -55,15 +91,18 @@ impl Snapshot {
                 it,
                 ["was created", "exists already, and was not changed"],
             ),
-            Self::Restore(it) => (
-                vms.restore_snapshot(name, it.snapshot.clone(), change)
+            Self::Restore {
+                discard: Discard { names: it, purge },
+                ..
+            } => (
+                vms.restore_snapshot(name, it.snapshot.clone(), Change { purge, ..change })
                     .await?
                     .changed,
                 it,
                 ["was restored"; 2],
             ),
-            Self::Rm(it) => (
-                vms.delete_snapshot(name, it.snapshot.clone(), change)
+            Self::Rm(Discard { names: it, purge }) => (
+                vms.delete_snapshot(name, it.snapshot.clone(), Change { purge, ..change })
                     .await?
                     .changed,
                 it,

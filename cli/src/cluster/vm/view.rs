@@ -6,7 +6,6 @@ use std::{
 };
 
 use blixard_node::control::{ControlClient, Fate, Placed};
-use blixard_rpc::Code;
 use blixard_services::vm::{Vm, Vms as _, VmsClient};
 use futures_util::future::try_join_all;
 
@@ -40,7 +39,6 @@ pub(super) async fn list(nodes: &Nodes) -> Result<()> {
         Err(error) if known.is_ok() && error.exit == Exit::Unreachable => Answers::none(error.exit),
         lists => lists?,
     };
-    // Earlier releases know only their own machines.
     add_unknown(nodes, &mut lists.found, known.unwrap_or_default()).await;
     let columns = ["NAME", "NODE", "STATE", "SINCE", "CPUS", "MEMORY", "REASON"];
     print_list(nodes.output, MESSAGE, &lists.found, columns, |node, vm| {
@@ -98,14 +96,7 @@ pub(super) async fn show(
         output,
     }: &Machine,
 ) -> Result<()> {
-    let hardware = match vms.get_hardware(vm.name.clone()).await {
-        Ok(response) => Some(response.hardware),
-        // Nodes of commit `aaa05ce` do not have the method. They deny unknown methods to callers who are not admins.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            None
-        }
-        Err(status) => return Err(status.into()),
-    };
+    let hardware = vms.get_hardware(vm.name.clone()).await?.hardware;
     let mut json = to_json(MESSAGE, *node, vm)?;
     let mut rows = vec![
         ("name", vm.name.clone()),
@@ -117,21 +108,19 @@ pub(super) async fn show(
         ("cpus", vm.spec.cpus.to_string()),
         ("memory", size(vm.spec.memory_bytes)),
     ];
-    let listeners = hardware.clone().unwrap_or_default();
-    if let Some(hardware) = hardware {
-        let mut fields = to_json("vm.v1.Hardware", *node, &hardware)?;
-        if let Some(fields) = fields.as_object_mut() {
-            fields.remove("node");
-        }
-        json["hardware"] = fields;
-        rows.extend([
-            ("machine", hardware.machine_type),
-            ("cpu model", hardware.cpu_model),
-            ("network", word(hardware.network)),
-            ("bridge", hardware.bridge),
-            ("mac address", hardware.mac_address),
-        ]);
+    let listeners = hardware.clone();
+    let mut fields = to_json("vm.v1.Hardware", *node, &hardware)?;
+    if let Some(fields) = fields.as_object_mut() {
+        fields.remove("node");
     }
+    json["hardware"] = fields;
+    rows.extend([
+        ("machine", hardware.machine_type),
+        ("cpu model", hardware.cpu_model),
+        ("network", word(hardware.network)),
+        ("bridge", hardware.bridge),
+        ("mac address", hardware.mac_address),
+    ]);
     if let Some(boot) = vm.spec.kernel.clone() {
         rows.extend([
             ("kernel", boot.kernel),

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use blixard_rpc::transcode::Caller;
 use clap::{Args, value_parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{
@@ -62,9 +63,9 @@ impl Bench {
         for _ in 0..self.connections {
             sessions.push(self.session.open(None).await?);
         }
-        let result = self.measure(&sessions, output).await;
+        let mut result = self.measure(&sessions, output).await;
         for session in &sessions {
-            session.remote.close().await;
+            result = result.and(session.remote.close().await);
         }
         result.map_err(|error| sessions[0].remote.advise(error))
     }
@@ -140,6 +141,7 @@ impl Bench {
         }
         Ok(Load {
             channels,
+            caller: Caller::new(&method),
             path: format!("/{}", method_name(&method)).into(),
             requests: requests.into(),
             is_stream: method.is_client_streaming(),

@@ -12,8 +12,9 @@ use std::{
 };
 
 use blixard_rpc::{
-    Channel, Dispatch as _, Result,
-    call::{Body, BodyStream, Request},
+    Channel, Result,
+    call::{Amount, Body, BodyStream, Part, Request},
+    transcode::Caller,
 };
 use bytes::Bytes;
 use tokio::{
@@ -26,6 +27,7 @@ use super::results::Results;
 /// State that the callers share.
 pub(super) struct Load {
     pub(super) channels: Vec<Channel>,
+    pub(super) caller: Caller,
     pub(super) path: Arc<str>,
     pub(super) requests: Arc<[Bytes]>,
     pub(super) is_stream: bool,
@@ -86,7 +88,7 @@ impl Load {
         let mut request = Request::by_path(Arc::clone(&self.path), body);
         request.deadline = self.timeout.map(|timeout| Instant::now() + timeout);
         let channel = &self.channels[number as usize % self.channels.len()];
-        let mut responses = channel.dispatch(request).await?.body;
+        let mut responses = self.caller.call(channel, request).await?.body;
         while poll_fn(|cx| responses.poll_batch(cx))
             .await
             .transpose()?
@@ -100,8 +102,8 @@ impl Load {
 struct Requests(Arc<[Bytes]>, usize);
 
 impl BodyStream for Requests {
-    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(mut self: Pin<&mut Self>, _: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         self.1 += 1;
-        Poll::Ready(self.0.get(self.1 - 1).cloned().map(Ok))
+        Poll::Ready(self.0.get(self.1 - 1).cloned().map(Ok)).map(Part::of)
     }
 }

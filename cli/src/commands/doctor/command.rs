@@ -86,7 +86,7 @@ async fn examine(session: &Session, target: &TargetArgs, report: Report) -> Resu
             "not checked: the server has no method that is safe to try",
         ),
         Some((code, status)) if is_refusal(code) => {
-            return Err(report.fail(Exit::Failed, "authorization", format!("{status}; {advice}")));
+            return Err(report.refused(status, &advice));
         }
         Some((_, status)) => {
             let text = format!(

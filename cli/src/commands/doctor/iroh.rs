@@ -4,9 +4,7 @@ use std::{path::Path, time::Duration};
 
 use blixard_rpc::{
     NetworkConfig, Status,
-    transport::iroh::{
-        ALPN, Endpoint, EndpointAddr, EndpointId, IrohConnection, IrohConnector, IrohPeer,
-    },
+    transport::iroh::{ALPN, Endpoint, EndpointId, IrohConnection, IrohConnector, IrohPeer},
     wire::VERSION,
 };
 use futures_util::{StreamExt as _, stream};
@@ -69,9 +67,9 @@ pub(super) async fn paths(
                 );
             }
         };
-        let alone = EndpointAddr::from_parts(peer.id(), [path.clone()]);
-        let network = network.clone().reach_of(&alone);
-        if network.check().is_err() {
+        let alone = peer.with_addresses([path.clone()]);
+        let network = network.clone().reach_of(alone.address());
+        if !path.is_relay() && network.check().is_err() {
             return report.ok(step, format!("{name} is not used, because of --relay-only"));
         }
         let mut builder = network.endpoint().clear_address_lookup();
@@ -85,7 +83,7 @@ pub(super) async fn paths(
                 return report.warn(step, format!("{name}: cannot open a socket: {error:#}"));
             }
         };
-        match problem(&endpoint, &network, peer.id(), path, limit).await {
+        match problem(&endpoint, &network, alone, path, limit).await {
             None => report.ok(step, format!("{name} reaches the peer")),
             Some(problem) if problem.contains(&name) => report.warn(step, problem),
             Some(problem) => report.warn(step, format!("{name}: {problem}")),
@@ -104,7 +102,7 @@ pub(super) async fn paths(
 async fn problem(
     endpoint: &Endpoint,
     network: &NetworkConfig,
-    id: EndpointId,
+    peer: IrohPeer,
     path: &TransportAddr,
     mut limit: Duration,
 ) -> Option<String> {
@@ -133,12 +131,7 @@ async fn problem(
         }
     }
     let connector = IrohConnector::new(endpoint.clone()).connect_timeout(2 * limit);
-    match timeout(
-        limit,
-        connector.dial(EndpointAddr::from_parts(id, [path.clone()])),
-    )
-    .await
-    {
+    match timeout(limit, connector.dial(peer)).await {
         Ok(dialled) => dialled
             .err()
             .filter(|status| !is_other_protocol(status))
@@ -161,8 +154,7 @@ pub(super) async fn handshake(
     report: Report,
 ) -> Result<IrohConnection> {
     let alpn = ALPN.escape_ascii();
-    let refused =
-        |status: Status| report.fail(Exit::Failed, "authorization", format!("{status}; {advice}"));
+    let refused = |status: Status| report.refused(&status, advice);
     let connection = connector.dial(peer.clone()).await.map_err(|status| {
         if is_other_protocol(&status) {
             report.fail(

@@ -2,11 +2,13 @@
 
 use std::fmt::Display;
 
+use blixard_rpc::Status;
 use serde_json::json;
 
 use crate::{
-    error::{Error, Exit},
+    error::{Error, Exit, is_about_ticket},
     output::Output,
+    text::without_tickets,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +30,19 @@ impl Report {
         Error::silent(exit)
     }
 
+    /// Reports that the server refuses this client. `advice` concerns its key or its certificate.
+    pub(super) fn refused(self, status: &Status, advice: &str) -> Error {
+        let text = if is_about_ticket(status.message()) {
+            status.to_string()
+        } else {
+            format!("{status}; {advice}")
+        };
+        self.fail(Exit::Failed, "authorization", text)
+    }
+
     fn print(self, result: &str, step: &str, text: &dyn Display) {
-        let json = json!({ "result": result, "step": step, "text": text.to_string() });
+        let text = without_tickets(&text.to_string());
+        let json = json!({ "result": result, "step": step, "text": text });
         // The exit code is the diagnosis, also if the output is closed.
         let _ = self
             .0

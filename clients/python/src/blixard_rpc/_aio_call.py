@@ -20,6 +20,15 @@ Requests = Iterable[object] | AsyncIterable[object]
 
 NO_MORE_REQUESTS = "the call takes no more requests"
 USES_ITERATOR = "the requests of this call come from an iterator"
+
+
+class Metadata(aio.Metadata):
+    """grpcio's metadata, whose text shows no values, because they can be credentials."""
+
+    def __repr__(self) -> str:
+        return f"Metadata({', '.join(f'{key}: ...' for key, _ in self)})"
+
+
 _TURN_SECONDS = 0.001
 
 
@@ -57,11 +66,11 @@ class Call(aio.Call):
 
     async def initial_metadata(self) -> aio.Metadata:
         await self._state.monitor.wait(self._state.has_head)
-        return aio.Metadata(*self._state.initial_metadata or ())
+        return Metadata(*self._state.initial_metadata or ())
 
     async def trailing_metadata(self) -> aio.Metadata:
         await self._state.monitor.wait(self.done)
-        return aio.Metadata(*self._state.outcome().trailers)
+        return Metadata(*self._state.outcome().trailers)
 
     async def code(self) -> StatusCode:
         await self._state.monitor.wait(self.done)
@@ -92,8 +101,8 @@ class Call(aio.Call):
         if state.done() and (status := state.outcome()).code is not StatusCode.OK:
             if state.cancelled():
                 raise asyncio.CancelledError
-            initial = aio.Metadata(*state.initial_metadata or ())
-            trailing = aio.Metadata(*status.trailers)
+            initial = Metadata(*state.initial_metadata or ())
+            trailing = Metadata(*status.trailers)
             raise error(status.code, initial, trailing, status.message, status.debug_error_string())
 
 

@@ -7,6 +7,7 @@ import grpc.aio
 
 from ._background import check, obstacle
 from ._call import CallState, Deserializer, Method, Serializer
+from ._claims import claims_of
 from ._credentials import authorize, plugins_of
 from ._link.client import Client
 from ._settings.grpc_options import OptionPairs, check_compression
@@ -60,6 +61,9 @@ class Details(NamedTuple):
     credentials: grpc.CallCredentials | None
     wait_for_ready: bool | None
 
+    def __repr__(self) -> str:
+        return f"Details(timeout={self.timeout}, wait_for_ready={self.wait_for_ready}, ...)"
+
 
 class BaseCallable(Generic[C]):
     """A method of a stub."""
@@ -97,6 +101,8 @@ class BaseCallable(Generic[C]):
         pairs = validate(details.metadata) if details.metadata else []
         waits = bool(details.wait_for_ready)
         call = CallState(self._method, client.limits, details.timeout, pairs, waits)
+        codec = self._method.serializer, self._method.deserializer
+        call.claims = claims_of(self._path, *codec, request, self._streams_requests)
         if not self._streams_requests:
             call.write(request)
         if plugins := channel._plugins + plugins_of(details.credentials):

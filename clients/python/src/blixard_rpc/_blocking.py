@@ -23,15 +23,15 @@ class Channel(BaseChannel, grpc.Channel):
     The first call connects, and later calls reconnect when necessary.
 
     Args:
-        target: The ticket of the server. A key alone is looked up at the public service of n0.
+        target: The ticket of the server. A key alone needs `internet` or `endpoint`.
         options: grpcio's pairs of name and value, such as `grpc.max_receive_message_length`.
         compression: Has no effect, and causes a warning.
         credentials: `grpc.CallCredentials` for all calls.
         key_file: File with the secret key of the client, which is created if it is missing.
             Without a file, each channel has a new key.
         endpoint: An `iroh.Endpoint` from which to dial. The channel does not close it.
-        relay_token: Token for the ticket's relays that have `https://` or are on loopback.
-        relay_token_for: Tokens by the URL of their relay, which are also sent without TLS.
+        internet: Whether to use the address lookup and all public relays of n0.
+        relay_token_for: Tokens by the URL of their relay. No other relay receives them.
         connect_timeout: Seconds for one attempt to connect; 10 by default.
         ping_timeout: Seconds for the server's answer to a ping; 75 by default.
         max_message_bytes: Limit for a message; 10 MiB by default, at most 1 GiB.

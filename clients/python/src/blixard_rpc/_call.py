@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from grpc import StatusCode
 
+from ._claims import Claims
 from ._monitor import MessageQueue, Monitor
 from ._wire.limits import Limits
 from ._wire.metadata import Pairs
@@ -43,6 +44,7 @@ class CallState:
         self.limits = limits
         self.metadata = metadata
         self.wait_for_ready = wait_for_ready
+        self.claims: Claims | None = None
         self.monitor = Monitor()
         # A single request stays outside the queue, so that it can be sent again.
         self.request = b""

@@ -127,7 +127,7 @@ class _Callable(BaseCallable[Channel]):
         shown = grpc.aio.ClientCallDetails(
             path,
             details.timeout,
-            grpc.aio.Metadata(*entries),
+            _aio_call.Metadata(*entries),
             details.credentials,
             details.wait_for_ready,
         )

@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    CallOptions, Code, ConnectClient as _, Reach, Streaming,
+    CallOptions, Code, ConnectClient as _, NetworkConfig, Streaming,
     codec::Codec,
     connect,
     link::MAX_CALL_QUEUE_BYTES,
     observe::TraceContext,
     serve,
     testing::conformance::{self, Connected, Queued},
-    transport::iroh::{IrohPeer, STREAM_WINDOW_BYTES},
+    transport::iroh::IrohPeer,
 };
 use browser_tests::{Echo as _, EchoClient, EchoServer, Echoing, Probe as _, ProbeClient};
 use iroh::EndpointAddr;
 use iroh_tickets::endpoint::EndpointTicket;
 use n0_future::time::{Instant, sleep, timeout};
 use wasm_bindgen::prelude::*;
+
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 type Outcome = Result<(), JsError>;
 
@@ -42,12 +44,12 @@ pub fn conformance_names() -> Vec<String> {
 /// page too, on a second endpoint. All packets pass the relay.
 #[wasm_bindgen]
 pub async fn conformance(ticket: String, name: String) -> Outcome {
-    let reach = Reach::of(ticket.parse::<IrohPeer>()?.address());
+    let network = NetworkConfig::new().reach_of(ticket.parse::<IrohPeer>()?.address());
     conformance::run_async(&name, async |router| {
         // An existing endpoint keeps the small windows of the native tests, which the cases fill many times.
-        let endpoint = reach.endpoint().bind().await.unwrap();
+        let endpoint = network.endpoint().bind().await.unwrap();
         let client = endpoint.id().into();
-        let server = serve(router).reach(reach).spawn().await.unwrap();
+        let server = serve(router).network(network).spawn().await.unwrap();
         let channel = connect(server.ticket()).endpoint(endpoint).await.unwrap();
         // The cases expect the codec that follows from the hello, which precedes any answer.
         EchoClient::new(channel.clone())
@@ -81,7 +83,7 @@ pub async fn shapes(ticket: String) -> Outcome {
     }
     assert_eq!(probe.count(3).await?.collect().await?, [0, 1, 2]);
     assert_eq!(probe.sum(Streaming::from_iter(1..=100)).await?, 5050);
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let mut responses = probe.mirror(requests).await?;
     for number in 0..3 {
         sender.send(number).await?;
@@ -147,7 +149,7 @@ pub async fn connect_through(ticket: String, relay: Option<String>) -> Outcome {
     let mut address = direct.fold(EndpointAddr::new(peer.id()), EndpointAddr::with_ip_addr);
     assert!(
         !address.is_empty(),
-        "a key alone would be looked up at a public service"
+        "a key alone would be refused before any relay is tried"
     );
     if let Some(relay) = relay {
         address = address.with_relay_url(relay.parse()?);

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use blixard_rpc::small_file;
+use blixard_rpc::internal::small_file;
 use toml_edit::{DocumentMut, Item, Table, Value, value};
 
 use super::{

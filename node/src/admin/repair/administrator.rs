@@ -92,7 +92,7 @@ fn create(config: &NodeConfig, folder: &Path) -> Result<(), Failure> {
 /// Returns this node with the address on which it listens, because its entry may be outdated.
 fn own_address(config: &NodeConfig) -> Option<MemberSettings> {
     let mut own = config.own_member()?.clone();
-    if let Some(mut bound) = config.runner.iroh.bind {
+    if let Some(mut bound) = config.server.iroh_bind() {
         let is_local = |it: &SocketAddr| UdpSocket::bind((it.ip(), 0)).is_ok();
         if bound.ip().is_unspecified() {
             bound.set_ip(

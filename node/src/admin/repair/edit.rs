@@ -3,7 +3,7 @@
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
 use blixard_raft_transport::openraft::{MemberInfo, recover};
-use blixard_rpc::small_file;
+use blixard_rpc::internal::small_file;
 
 use crate::{
     Failure,

@@ -9,10 +9,12 @@ use std::{
 };
 
 use blixard_raft_transport::openraft::StoreId;
-use blixard_rpc::{Result, Status, call::Request, small_file, status::OneLine};
+use blixard_rpc::{Result, Status, call::Request, internal::small_file, status::OneLine};
 
 use super::super::shared::Shared;
-use crate::{cluster::enter, config::NodeConfig, durable, folders::Folders};
+use crate::{
+    cluster::enter, config::NodeConfig, durable, folders::Folders, generation::Generation,
+};
 
 #[derive(Debug)]
 pub(crate) struct OwnFolder {
@@ -22,6 +24,8 @@ pub(crate) struct OwnFolder {
     file: Option<PathBuf>,
     /// Id of the folder with which this node has last followed a leader.
     noted: Mutex<Option<String>>,
+    /// The latest generation in which this node has run, for a restore after the loss of the folder.
+    latest: Option<Generation>,
 }
 
 impl OwnFolder {
@@ -37,6 +41,7 @@ impl OwnFolder {
             data: config.node.data.clone(),
             file,
             noted,
+            latest: Generation::of_host(config.key_file()).ok().flatten(),
         }
     }
 
@@ -79,6 +84,9 @@ impl OwnFolder {
         if let Err(status) = shared.check_generation() {
             return Some(status.message().to_owned());
         }
+        self.latest
+            .iter()
+            .for_each(|it| it.learn(shared.replica.term()));
         let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
         if noted.as_ref() == Some(&own) {
             return None;
@@ -129,7 +137,11 @@ const DIAGNOSTIC: [&str; 5] = [
 
 const REGISTRY: &str = "/blixard.control.v1.ControlService/Machines";
 
-const GUARDED: [&str; 7] = [
+const GUARDED: [&str; 11] = [
+    "/blixard.control.v1.ControlService/Losses",
+    "/blixard.control.v1.ControlService/Trash",
+    "/blixard.control.v1.ControlService/BringBack",
+    "/blixard.control.v1.ControlService/Purge",
     "/blixard.control.v1.ControlService/Adopt",
     "/blixard.control.v1.ControlService/Unrecorded",
     REGISTRY,

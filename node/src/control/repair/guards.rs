@@ -3,37 +3,60 @@
 use std::time::Duration;
 
 use blixard_rpc::{Code, Result, Status, status::OneLine};
+use blixard_services::loss::Action;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::super::{
     api::{Control as _, Fate},
+    holdings::Holdings,
     hosts::Host,
     registry,
     shared::Shared,
 };
 use crate::{certificates::Holder, cluster::Departure, replica::Replica};
 
-/// Checks on the leader that a member may leave. The machines of a silent member stay listed until
-/// they are given up, so its removal loses nothing.
-pub(crate) async fn check_departure(shared: Shared, id: u64, how: Departure) -> Result<()> {
-    let objection = match how {
-        Departure::Forced => None,
-        Departure::Orderly => check_empty(&shared.replica, id).await.err(),
-        Departure::Lost => Some(Status::failed_precondition(format!(
-            "node {id} answers the members: use `blixard member drain {id}`, or switch its host off \
-             first; nothing was changed"
-        ))),
-    };
-    if let Some(status) = objection
-        && is_alive(&shared, id).await
-    {
-        return Err(status);
+/// Checks on the leader that a member may leave. `own` belongs to the leader.
+pub(crate) async fn check_departure(
+    shared: Shared,
+    own: Holdings,
+    id: u64,
+    how: Departure,
+) -> Result<()> {
+    match how {
+        Departure::Orderly => check_lossless(&shared, &own, id).await?,
+        Departure::Replaced if is_alive(&shared, id).await => {
+            check_lossless(&shared, &own, id).await?
+        }
+        Departure::Replaced => check_empty(&shared.replica, id).await?,
+        Departure::Lost if is_alive(&shared, id).await => {
+            return Err(Status::failed_precondition(format!(
+                "node {id} answers the members: use `blixard member drain {id}`, or switch its host off first; nothing was changed"
+            )));
+        }
+        Departure::Forced | Departure::Lost => {}
     }
     // The mark of an earlier loss would stop the machines of this removal.
     shared
         .change(|shared| async move { Host::edit(&shared, id, |it| it.is_lost = false).await })
         .await
+}
+
+/// Checks that the cluster would lose nothing with a node.
+async fn check_lossless(shared: &Shared, own: &Holdings, id: u64) -> Result<()> {
+    check_empty(&shared.replica, id).await?;
+    let lost = match id == shared.id {
+        true => own.losses(&Action::Leave).await,
+        false => shared.losses(id, Action::Leave).await,
+    };
+    if lost.is_empty() {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the cluster would lose {} with node {id}: start or repair that node, copy its images with `blixard image get`, \
+         or give that up with `blixard member rm {id} --force`; nothing was changed",
+        OneLine(lost.join(", "))
+    )))
 }
 
 /// Checks that the cluster knows no machine on a node.
@@ -49,7 +72,7 @@ pub(crate) async fn check_empty(replica: &Replica, id: u64) -> Result<()> {
         }
         if Instant::now() > end {
             return Err(Status::failed_precondition(format!(
-                "node {id} has the machines {}: move them with `blixard member drain {id}`, or leave them \
+                "node {id} has the machines {}: move them with `blixard member drain {id}`, give them up with `blixard member lost {id}`, or leave them \
                  there with `blixard member rm {id} --force`; nothing was changed",
                 OneLine(&names)
             )));

@@ -64,7 +64,7 @@ pub(crate) async fn verdict(
         .ok()
         .map(|it| it.key.to_string());
     let is_replaced = successor.is_some() && successor != gate.key_of(cx.peer());
-    // A leader of commit `c824683` marks only the machines.
+    // In the stored format of `c824683`, only the machines are marked.
     let is_given_up = (Host::of(shared, node)?.is_lost || !machines.is_empty())
         && machines.iter().all(|it| it.fate != Fate::Kept);
     answer(false, is_replaced || is_given_up)

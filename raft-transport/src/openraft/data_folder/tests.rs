@@ -171,7 +171,7 @@ async fn damaged_and_foreign_files_are_refused_and_stay_unchanged() {
             let error = folder.refusal();
             let names_path = error.contains(path.to_str().unwrap());
             assert!(
-                names_path && error.contains("`node member replace 2`"),
+                names_path && error.contains("`blixard member replace 2`"),
                 "{name} is {damage}: {error}"
             );
             folder.restore(&whole);

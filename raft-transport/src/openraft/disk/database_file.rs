@@ -11,10 +11,11 @@ use std::{
     },
 };
 
+use blixard_rpc::status::OneLine;
 use blixard_services::{paced_file::SYNC_BYTES, redb_recovery};
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 
-use super::{simulated::SimulatedFile, space::Space};
+use super::{page_sums::PageSums, simulated::SimulatedFile, space::Space};
 use crate::{platform::Program, state::lock};
 
 /// Storage of a redb database in a file.
@@ -34,6 +35,7 @@ struct Inner {
     unsynced_bytes: AtomicUsize,
     /// Changes in their original order. They take effect in this order too, so that the file is valid after a crash at any time.
     changes: Mutex<Vec<Change>>,
+    sums: Mutex<PageSums>,
 }
 
 #[derive(Debug)]
@@ -68,6 +70,7 @@ impl DatabaseFile {
             is_accepted: AtomicBool::new(false),
             unsynced_bytes: AtomicUsize::new(0),
             changes: Mutex::new(changes),
+            sums: Mutex::default(),
         })))
     }
 
@@ -82,6 +85,37 @@ impl DatabaseFile {
             }
         }
         self.0.is_accepted.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Reads from the file, as it will be after the changes in memory.
+    fn read_unchecked(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let Some(changes) = self.changes() else {
+            return self
+                .0
+                .space
+                .watch(&self.0.path, || self.0.file.read(offset, out));
+        };
+        let in_file = self.0.file.len()?.saturating_sub(offset);
+        let in_file = usize::try_from(in_file)
+            .unwrap_or(usize::MAX)
+            .min(out.len());
+        self.0.file.read(offset, &mut out[..in_file])?;
+        out[in_file..].fill(0);
+        for change in &*changes {
+            match change {
+                Change::Write(start, data) => overlay(out, offset, *start, data),
+                Change::Length(length) => {
+                    let rest = length.saturating_sub(offset);
+                    if let Ok(rest) = usize::try_from(rest)
+                        && rest < out.len()
+                    {
+                        out[rest..].fill(0);
+                    }
+                }
+                Change::Sync => {}
+            }
+        }
         Ok(())
     }
 
@@ -131,36 +165,17 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let Some(changes) = self.changes() else {
-            return self
-                .0
-                .space
-                .watch(&self.0.path, || self.0.file.read(offset, out));
-        };
-        let in_file = self.0.file.len()?.saturating_sub(offset);
-        let in_file = usize::try_from(in_file)
-            .unwrap_or(usize::MAX)
-            .min(out.len());
-        self.0.file.read(offset, &mut out[..in_file])?;
-        out[in_file..].fill(0);
-        for change in &*changes {
-            match change {
-                Change::Write(start, data) => overlay(out, offset, *start, data),
-                Change::Length(length) => {
-                    let rest = length.saturating_sub(offset);
-                    if let Ok(rest) = usize::try_from(rest)
-                        && rest < out.len()
-                    {
-                        out[rest..].fill(0);
-                    }
-                }
-                Change::Sync => {}
-            }
-        }
-        Ok(())
+        self.read_unchecked(offset, out)?;
+        let sums = PageSums::of(offset, out);
+        let checked = lock(&self.0.sums).check_read(sums);
+        checked.map_err(|error| {
+    tracing::error!(file = ?self.0.path, error = %OneLine(&error), "a file of the store has changed on the disk");
+    io::Error::new(error.kind(), format!("{} {error}", self.0.path.display()))
+})
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
+        lock(&self.0.sums).truncate(length);
         match self.changes() {
             Some(mut changes) => changes.push(Change::Length(length)),
             None => self.0.set_len(length)?,
@@ -177,6 +192,8 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let sums = PageSums::of(offset, data);
+        lock(&self.0.sums).note_written(sums);
         match self.changes() {
             Some(mut changes) => changes.push(Change::Write(offset, data.to_vec())),
             None => self.0.write(offset, data)?,
@@ -256,5 +273,54 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), b"012ab\0\0z");
         assert_eq!(content(), b"012ab\0\0z");
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_value_that_changes_on_the_disk_is_not_returned() {
+        use redb::{ReadableDatabase as _, TableDefinition};
+        const TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("values");
+        let folder = blixard_harness::folder::Folder::new("page-sums");
+        let path = folder.path().join("damaged.redb");
+        let open = |is_new| {
+            let file = DatabaseFile::open(&path, is_new, &Space::default()).unwrap();
+            file.accept().unwrap();
+            redb::Database::builder()
+                .set_cache_size(0)
+                .set_check_integrity_on_open(true)
+                .create_with_backend(file)
+                .unwrap()
+        };
+        for is_reopened in [false, true] {
+            let mut database = open(true);
+            let writing = database.begin_write().unwrap();
+            writing
+                .open_table(TABLE)
+                .unwrap()
+                .insert(1, &b"balance: 100"[..])
+                .unwrap();
+            writing.commit().unwrap();
+            if is_reopened {
+                drop(database);
+                database = open(false);
+            }
+            let mut content = std::fs::read(&path).unwrap();
+            let at = content
+                .windows(12)
+                .position(|it| it == b"balance: 100")
+                .unwrap();
+            content[at + 9] = b'9';
+            std::fs::write(&path, content).unwrap();
+            let read = || {
+                Ok::<_, redb::Error>(
+                    database
+                        .begin_read()?
+                        .open_table(TABLE)?
+                        .get(1)?
+                        .map(|it| it.value().to_vec()),
+                )
+            };
+            let error = read().unwrap_err().to_string();
+            assert!(error.contains("is damaged at byte"), "{error}");
+        }
     }
 }

@@ -4,6 +4,7 @@
 mod database_file;
 mod mark;
 mod origin;
+mod page_sums;
 mod simulated;
 mod space;
 

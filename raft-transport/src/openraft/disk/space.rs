@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_rpc::observe::LogLimiter;
+use blixard_rpc::internal::LogLimiter;
 
 use crate::state::lock;
 

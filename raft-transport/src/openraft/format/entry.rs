@@ -12,14 +12,13 @@
 //! | 3 | a command in CBOR |
 //! | 4, 5 | any other entry of an application's own types, in postcard or in CBOR |
 //!
-//! The kinds 0 to 2 are the entries of the releases up to 0.1.1. postcard identifies fields and variants by their position, so only CBOR lets
+//! The first format of the log has only the kinds 0 to 2. postcard identifies fields and variants by their position, so only CBOR lets
 //! a type change.
 
 use std::any::Any;
 
 use blixard_rpc::{
-    observe::LogLimiter,
-    proto::{read_stored, write_stored, write_stored_unchecked},
+    internal::{LogLimiter, read_stored, write_stored, write_stored_unchecked},
     status::OneLine,
 };
 use openraft::{
@@ -32,7 +31,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     engine,
-    part::{EntryPart, Part, check_members},
+    part::{EntryPart, Part},
 };
 
 /// Encoding of the application's values.
@@ -42,43 +41,47 @@ pub(crate) enum Encoding {
     Postcard,
 }
 
-/// Appends an entry to `out`. Returns the entry as other members will read it.
-///
-/// A value that CBOR cannot carry within `max_bytes` is written in postcard, because released programs have such commands. After an error, `out`
-/// may end with a part of the entry.
+/// Appends an entry to `out`. Returns the entry as other members will read it. After an error, `out` may end with a part of the entry.
 pub(crate) fn write<C: RaftTypeConfig>(
     entry: &C::Entry,
-    preferred: Encoding,
+    encoding: Encoding,
     max_bytes: usize,
     out: &mut Vec<u8>,
 ) -> Result<C::Entry, String> {
-    let command = command::<C>(entry);
-    if command.is_none() && (entry as &dyn Any).is::<engine::Entry<C::D>>() {
-        return write_unframed::<C>(entry, out);
-    }
-    put(&Part(&entry.log_id()), out)?;
-    let start = out.len();
-    let mut attempt = |encoding| {
-        out.truncate(start);
-        let is_cbor = encoding == Encoding::Cbor;
-        let Some(command) = command else {
-            out.push(if is_cbor { WHOLE_CBOR } else { WHOLE_POSTCARD });
-            return write_value(entry, encoding, max_bytes, out);
-        };
-        out.push(if is_cbor {
+    let is_cbor = encoding == Encoding::Cbor;
+    if let Some(command) = command::<C>(entry) {
+        let kind = if is_cbor {
             COMMAND_CBOR
         } else {
             COMMAND_POSTCARD
-        });
-        write_value(command, encoding, max_bytes, out)
-            .map(|it| C::Entry::new_normal(entry.log_id(), it))
-    };
-    attempt(preferred).or_else(|cause| {
-        static LINE: LogLimiter<60> = LogLimiter::new();
-        if preferred == Encoding::Postcard {
-            return Err(cause);
-        }
-        let read = attempt(Encoding::Postcard).map_err(|_| &cause)?;
+        };
+        put(&(Part(&entry.log_id()), kind), out)?;
+        let read = write_value(command, encoding, max_bytes, out)?;
+        return Ok(C::Entry::new_normal(entry.log_id(), read));
+    }
+    if (entry as &dyn Any).is::<engine::Entry<C::D>>() {
+        // The format of such an entry has the kinds `BLANK` and `MEMBERS` as its variants.
+        let start = out.len();
+        put(&EntryPart::<C, _>::new(entry), out)?;
+        return exactly::<EntryPart<C, C::Entry>>(&out[start..]).map(|part| part.0);
+    }
+    let kind = if is_cbor { WHOLE_CBOR } else { WHOLE_POSTCARD };
+    put(&(Part(&entry.log_id()), kind), out)?;
+    write_value(entry, encoding, max_bytes, out)
+}
+
+/// Appends an entry that the cluster may have committed. If CBOR cannot carry it within `max_bytes`, it stays in the postcard in which a
+/// log or a leader has supplied it.
+pub(crate) fn write_accepted<C: RaftTypeConfig>(
+    entry: &C::Entry,
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<C::Entry, String> {
+    static LINE: LogLimiter<60> = LogLimiter::new();
+    let start = out.len();
+    write::<C>(entry, Encoding::Cbor, max_bytes, out).or_else(|cause| {
+        out.truncate(start);
+        let read = write::<C>(entry, Encoding::Postcard, max_bytes, out).map_err(|_| &cause)?;
         if LINE.permit().is_some() {
             tracing::warn!(entry = entry.index(), cause = %OneLine(&cause), "an entry fits only postcard: do not change its type while a log contains it");
         }
@@ -86,7 +89,7 @@ pub(crate) fn write<C: RaftTypeConfig>(
     })
 }
 
-/// Appends a command in CBOR without reading it back, and any other entry as [`write()`] does.
+/// Appends a command in CBOR without reading it back, and any other entry as [`write_accepted`] does.
 pub(crate) fn write_unchecked<C: RaftTypeConfig>(
     entry: &C::Entry,
     max_bytes: usize,
@@ -100,27 +103,17 @@ pub(crate) fn write_unchecked<C: RaftTypeConfig>(
         }
     }
     out.truncate(start);
-    write::<C>(entry, Encoding::Cbor, max_bytes, out).map(drop)
+    write_accepted::<C>(entry, max_bytes, out).map(drop)
 }
 
 /// Returns the command of an entry that has openraft's own type.
-fn command<C: RaftTypeConfig>(entry: &C::Entry) -> Option<&C::D> {
+pub(crate) fn command<C: RaftTypeConfig>(entry: &C::Entry) -> Option<&C::D> {
     let entry: &impls::Entry<CommittedLeaderIdOf<C>, EntryPayloadOf<C>> =
         (entry as &dyn Any).downcast_ref()?;
     match &entry.payload {
         EntryPayload::Normal(command) => Some(command),
         _ => None,
     }
-}
-
-/// Appends an entry as the releases up to 0.1.1 send it, and checks that it can be read back.
-pub(crate) fn write_unframed<C: RaftTypeConfig>(
-    entry: &C::Entry,
-    out: &mut Vec<u8>,
-) -> Result<C::Entry, String> {
-    let start = out.len();
-    put(&EntryPart::<C, _>::new(entry), out)?;
-    exactly::<EntryPart<C, C::Entry>>(&out[start..]).map(|it| it.0)
 }
 
 /// Appends a value of the application, and reads it back.
@@ -162,7 +155,6 @@ pub(crate) fn read<C: RaftTypeConfig>(bytes: &[u8]) -> Result<C::Entry, String> 
         [BLANK | MEMBERS, ..] => exactly::<EntryPart<C, C::Entry>>(bytes)?.0,
         _ => return Err("it has the format of a later release".to_owned()),
     };
-    check_members::<C>(&entry)?;
     Some(entry)
         .filter(|it| it.log_id() == log_id)
         .ok_or_else(|| "its type reads another log id".to_owned())

@@ -9,7 +9,7 @@ use openraft::{
 use postcard::{Result, take_from_bytes, to_stdvec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::openraft::version::{self, HeartbeatResponse};
+use crate::openraft::conversions::{self, HeartbeatResponse};
 
 use super::{
     engine,
@@ -99,7 +99,7 @@ impl<C: RaftTypeConfig> Encode for raft::VoteRequest<C> {
         to_stdvec(&VoteRequest {
             vote: Part(&self.vote),
             last: Part(&self.last_log_id),
-            is_transfer: version::is_transfer(self),
+            is_transfer: conversions::is_transfer(self),
         })
     }
 }
@@ -109,7 +109,7 @@ impl<C: RaftTypeConfig> Decode for raft::VoteRequest<C> {
         let (it, rest): (VoteRequest<VotePart<C>, LastPart<C>>, _) = take_from_bytes(bytes)?;
         let mut request = Self::new(it.vote.0, it.last.0);
         if it.is_transfer {
-            version::set_transfer(&mut request);
+            conversions::set_transfer(&mut request);
         }
         Ok((request, rest))
     }

@@ -14,7 +14,7 @@ mod value;
 mod tests;
 
 pub(super) use message::{Decode, Encode};
-pub(super) use part::{Part, check_members};
+pub(super) use part::Part;
 
 /// Encodes an entry with a membership.
 pub(super) fn encode_membership(
@@ -22,6 +22,6 @@ pub(super) fn encode_membership(
     members: engine::Membership,
 ) -> postcard::Result<Vec<u8>> {
     // The type of the commands does not matter, because the entry contains none.
-    let payload = super::version::Payload::<String>::Membership(members);
+    let payload = super::conversions::Payload::<String>::Membership(members);
     postcard::to_stdvec(&value::Entry::from(&engine::Entry { log_id, payload }))
 }

@@ -5,7 +5,7 @@
 
 use std::{any::Any, fmt::Display};
 
-use openraft::{EntryPayload, RaftTypeConfig, type_config::alias::DOf};
+use openraft::{RaftTypeConfig, type_config::alias::DOf};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{DeserializeOwned, Error as _},
@@ -90,18 +90,6 @@ impl<'de, C: RaftTypeConfig> Deserialize<'de> for EntryPart<C, C::Entry> {
         let part = part.ok_or_else(|| D::Error::custom("no value"))?;
         Ok(Self::new(part))
     }
-}
-
-/// Checks the membership of an entry or a snapshot that was read in the format of serde. Our formats could not store an invalid one.
-pub(crate) fn check_members<C: RaftTypeConfig>(part: &dyn Any) -> Result<(), String> {
-    let entry = part.downcast_ref::<engine::Entry<DOf<C>>>();
-    let meta = part.downcast_ref::<engine::SnapshotMeta>();
-    let members = match (entry.map(|it| &it.payload), meta) {
-        (Some(EntryPayload::Membership(members)), _) => members,
-        (_, Some(meta)) => meta.last_membership.membership(),
-        _ => return Ok(()),
-    };
-    engine::Membership::try_from(value::Members::from(members)).map(drop)
 }
 
 /// Decodes a value in our format, and converts it to the type of the engine.

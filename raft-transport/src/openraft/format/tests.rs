@@ -9,8 +9,11 @@ use openraft::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Decode, Encode, Part, engine, part::EntryPart};
-use crate::openraft::Types;
 use crate::openraft::machine::Nothing;
+use crate::openraft::{
+    Types,
+    conversions::{HeartbeatResponse, Payload, set_transfer},
+};
 
 type C = Types<Nothing>;
 
@@ -30,7 +33,7 @@ fn members() -> engine::Membership {
     engine::Membership::new(vec![[1, 2].into(), [2].into()], nodes).unwrap()
 }
 
-fn entry(payload: EntryPayload<String, u64, BasicNode>) -> EntryOf<C> {
+fn entry(payload: Payload<String>) -> EntryOf<C> {
     let log_id = log_id();
     engine::Entry { log_id, payload }
 }
@@ -46,22 +49,16 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Checks the encoding of a value, and that it equals the encoding of the released version, which is that of openraft's own types.
-fn check_bytes(encoded: &[u8], engine: &impl Serialize, expected: &str) {
-    assert_eq!(hex(encoded), expected);
-    assert_eq!(hex(&postcard::to_stdvec(engine).unwrap()), expected);
-}
-
 fn check_part<T: std::any::Any + Serialize + DeserializeOwned>(value: &T, expected: &str) {
     let bytes = postcard::to_stdvec(&Part(value)).unwrap();
-    check_bytes(&bytes, value, expected);
+    assert_eq!(hex(&bytes), expected);
     let decoded: Part<T> = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(postcard::to_stdvec(&Part(&decoded.0)).unwrap(), bytes);
 }
 
-fn check<T: Encode + Decode + Serialize>(value: &T, expected: &str) {
+fn check<T: Encode + Decode>(value: &T, expected: &str) {
     let mut bytes = value.to_bytes().unwrap();
-    check_bytes(&bytes, value, expected);
+    assert_eq!(hex(&bytes), expected);
     // Later releases may append fields.
     bytes.extend([7; 20]);
     let decoded = T::from_bytes(&bytes).unwrap();
@@ -92,7 +89,7 @@ fn stored_values_keep_their_bytes() {
     ] {
         let entry = entry(payload);
         let bytes = postcard::to_stdvec(&EntryPart::<C, _>::new(&entry)).unwrap();
-        check_bytes(&bytes, &entry, &expected);
+        assert_eq!(hex(&bytes), expected);
         let decoded: EntryPart<C, EntryOf<C>> = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(decoded.0, entry);
     }
@@ -101,7 +98,7 @@ fn stored_values_keep_their_bytes() {
 #[test]
 fn messages_keep_their_bytes() {
     let mut request = raft::VoteRequest::<C>::new(vote(), Some(log_id()));
-    request.leadership_transfer = true;
+    set_transfer(&mut request);
     check(&request, "050103010104ac0201");
     let response = raft::VoteResponse::<C>::new(vote(), None, true);
     check(&response, "050103010100");
@@ -117,18 +114,12 @@ fn messages_keep_their_bytes() {
     check(&append, "05010301000204ac020004ac0201037075740104ac02");
     let last = Some(log_id());
     for (response, expected) in [
-        (raft::AppendEntriesResponse::Success, "00"),
-        (
-            raft::AppendEntriesResponse::PartialSuccess(last),
-            "010104ac02",
-        ),
-        (raft::AppendEntriesResponse::Conflict, "02"),
-        (
-            raft::AppendEntriesResponse::HigherVote(vote()),
-            "0305010301",
-        ),
+        (HeartbeatResponse::Success, "00"),
+        (HeartbeatResponse::PartialSuccess(last), "010104ac02"),
+        (HeartbeatResponse::Conflict, "02"),
+        (HeartbeatResponse::HigherVote(vote()), "0305010301"),
     ] {
-        check::<raft::AppendEntriesResponse<C>>(&response, expected);
+        check::<HeartbeatResponse<C>>(&response, expected);
     }
     for (response, expected) in [
         (Ok(last), "000104ac02"),
@@ -165,7 +156,7 @@ fn messages_keep_their_bytes() {
     let head = (vote(), meta());
     let bytes = (&head.0, &head.1).to_bytes().unwrap();
     let expected = format!("050103010104ac020104ac02{MEMBERS}00");
-    check_bytes(&bytes, &head, &expected);
+    assert_eq!(hex(&bytes), expected);
     let decoded = <(VoteOf<C>, SnapshotMetaOf<C>)>::from_bytes(&bytes).unwrap();
     assert_eq!(decoded, head);
 }

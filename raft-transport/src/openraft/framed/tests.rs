@@ -1,4 +1,4 @@
-//! Requests between members whose commands differ, in both forms.
+//! Requests between members whose commands differ.
 
 use std::{fmt, io};
 
@@ -6,7 +6,10 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::*;
-use crate::openraft::{Machine, State, Types, format::engine};
+use crate::openraft::{
+    Machine, State, Types,
+    format::{engine, entry::Encoding},
+};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Command<T>(T);
@@ -48,11 +51,8 @@ fn request<T: Value>(commands: &[T]) -> Splitter<With<T>> {
 
 /// Checks that a member with the command `R` takes neither an entry nor a wrong commit index.
 fn check_refused<S: Value, R: Value>(commands: &[S]) {
-    for (is_framed, store) in [false, true]
-        .into_iter()
-        .flat_map(|it| [(it, None), (it, Some([7; 16].into()))])
-    {
-        let bytes = request(commands).next(Some(is_framed), store).unwrap();
+    for store in [None, Some([7; 16].into())] {
+        let bytes = request(commands).next(store).unwrap();
         let (WithStore { message, .. }, unreadable) =
             read_entries::<With<R>>(&bytes, None).unwrap();
         assert_eq!(
@@ -64,32 +64,37 @@ fn check_refused<S: Value, R: Value>(commands: &[S]) {
 }
 
 #[test]
-fn both_forms_keep_their_bytes() {
-    let (commands, store) = (["a".to_owned()], Some([7; 16].into()));
-    let framed = request(&commands).next(Some(true), None).unwrap();
+fn a_request_keeps_its_bytes() {
+    let commands = ["a".to_owned()];
+    let framed = request(&commands).next(None).unwrap();
     assert_eq!(
         framed[10..],
         [
             1, 1, 2, 1, 1, 1, 4, 1, 1, 3, 0, 0, 0, 0, 5, 1, 5, 3, 0x61, b'a'
         ]
     );
-    assert!(
-        AppendEntriesRequest::<With<String>>::from_bytes(&framed).is_err(),
-        "earlier releases refuse it"
-    );
-    let released = WithStore {
-        message: request(&commands).request,
-        store,
+}
+
+#[test]
+fn entries_without_a_length_are_refused_with_the_remedy() {
+    let unframed = |commands: &[String]| {
+        let (message, store) = (request(commands).request, Some([7; 16].into()));
+        let bytes = WithStore { message, store }.to_bytes().unwrap();
+        read_entries::<With<String>>(&bytes, None).unwrap()
     };
-    assert_eq!(
-        request(&commands).next(Some(false), store).unwrap(),
-        released.to_bytes().unwrap()
-    );
+    let (read, unreadable) = unframed(&["a".to_owned()]);
+    let unreadable = unreadable.unwrap();
+    assert!(read.message.entries.is_empty() && read.message.leader_commit.is_none());
+    assert!(unreadable.index == 5 && unreadable.cause.contains("run 0.1.2 on all members"));
+
+    let (read, unreadable) = unframed(&[]);
+    assert!(unreadable.is_none() && read.store.is_some());
+    assert_eq!(read.message.leader_commit.unwrap().index, 3);
 }
 
 #[test]
 fn an_unreadable_entry_that_a_snapshot_contains_is_skipped() {
-    let bytes = request(&[1, 2]).next(Some(true), None).unwrap();
+    let bytes = request(&[1, 2]).next(None).unwrap();
     let (read, unreadable) = read_entries::<With<String>>(&bytes, Some(5)).unwrap();
     assert_eq!(
         (read.message.entries.len(), unreadable.unwrap().index),
@@ -100,15 +105,25 @@ fn an_unreadable_entry_that_a_snapshot_contains_is_skipped() {
 #[test]
 fn a_voter_without_a_node_is_refused_in_the_formats_of_serde() {
     type C = With<String>;
+    const VOTER: u8 = 23;
+    // The voters precede the nodes. openraft's constructor would refuse the result.
+    let with_other_voter = |mut bytes: Vec<u8>| {
+        *bytes.iter_mut().find(|byte| **byte == VOTER).unwrap() -= 1;
+        bytes
+    };
     let log_id = engine::LogId::new_term_index(1, 5);
-    // openraft's constructor would refuse these members.
-    let members: engine::Membership = postcard::from_bytes(&[1, 1, 2, 0]).unwrap();
+    let members: engine::Membership = postcard::from_bytes(&[1, 1, VOTER, 1, VOTER, 0]).unwrap();
     let whole: engine::Entry<Command<String>> = RaftEntry::new_membership(log_id, members.clone());
     for (kind, encoding) in [(4_u8, Encoding::Postcard), (5, Encoding::Cbor)] {
         let mut bytes = postcard::to_stdvec(&(Part(&log_id), kind)).unwrap();
         entry::write_value(&whole, encoding, usize::MAX, &mut bytes).unwrap();
-        let cause = entry::read::<C>(&bytes).unwrap_err();
-        assert!(cause.contains("not found"), "{cause}");
+        assert!(entry::read::<C>(&bytes).is_ok());
+        let cause = entry::read::<C>(&with_other_voter(bytes)).unwrap_err();
+        // The errors of postcard have no text.
+        assert!(
+            encoding == Encoding::Postcard || cause.contains("not found"),
+            "{cause}"
+        );
     }
 
     let meta = engine::SnapshotMeta {
@@ -118,7 +133,7 @@ fn a_voter_without_a_node_is_refused_in_the_formats_of_serde() {
     let (mut bytes, vote) = (FRAMED.to_vec(), engine::Vote::new_committed(1, 2));
     put(&(Part(&vote), None::<[u8; 16]>), &mut bytes).unwrap();
     write_stored(&meta, &mut bytes).unwrap();
-    let status = read_snapshot::<C>(&bytes).unwrap_err();
+    let status = read_snapshot::<C>(&with_other_voter(bytes)).unwrap_err();
     assert!(status.message().contains("not found"), "{status}");
 }
 
@@ -132,19 +147,17 @@ fn parts_fit_the_limit_and_follow_each_other() {
         1,
     ]
     .map(|it| "x".repeat(it));
-    for is_framed in [false, true] {
-        let (mut splitter, mut parts) = (request(&commands), Vec::new());
-        while !splitter.is_done() {
-            let bytes = splitter.next(Some(is_framed), None).unwrap();
-            assert!(bytes.len() <= MAX_PAYLOAD_BYTES);
-            let part = read_entries::<With<String>>(&bytes, None)
-                .unwrap()
-                .0
-                .message;
-            parts.push((first_index(&part), part.entries.len()));
-        }
-        assert_eq!(parts, [(5, 2), (7, 1), (8, 1), (9, 1)]);
+    let (mut splitter, mut parts) = (request(&commands), Vec::new());
+    while !splitter.is_done() {
+        let bytes = splitter.next(None).unwrap();
+        assert!(bytes.len() <= MAX_PAYLOAD_BYTES);
+        let part = read_entries::<With<String>>(&bytes, None)
+            .unwrap()
+            .0
+            .message;
+        parts.push((first_index(&part), part.entries.len()));
     }
+    assert_eq!(parts, [(5, 2), (7, 1), (8, 1), (9, 1)]);
 }
 
 proptest! {
@@ -160,7 +173,7 @@ proptest! {
 
     #[test]
     fn no_bytes_of_a_command_change_the_request(content: [u8; 9]) {
-        let mut bytes = request(&[u64::MAX]).next(Some(true), None).unwrap();
+        let mut bytes = request(&[u64::MAX]).next(None).unwrap();
         *bytes.last_chunk_mut().unwrap() = content;
         let (read, unreadable) = read_entries::<With<Vec<Option<u8>>>>(&bytes, None).unwrap();
         prop_assert_eq!(read.message.leader_commit.unwrap().index, 3);

@@ -24,7 +24,6 @@ fn new_store(database: Database) -> io::Result<LogStore<C>> {
         None,
         &Space::default(),
         true,
-        Encoding::Cbor,
     )
 }
 
@@ -402,7 +401,7 @@ async fn a_snapshot_is_acknowledged_only_when_its_entries_are_on_the_disk() {
     let head = codec::encode(1, &(&vote, &meta)).unwrap();
     let received = ReceivedSnapshot::new(id, 1, head.payload, length, file);
 
-    raft.append_entries(append(0)).await.unwrap();
+    raft.append_entries(append(0)).await.unwrap().unwrap();
     disk.0.lock().unwrap().is_stalled = true;
     let (appended, is_early) = tokio::join!(raft.append_entries(append(1)), async {
         let wait = raft.wait(None);
@@ -417,7 +416,7 @@ async fn a_snapshot_is_acknowledged_only_when_its_entries_are_on_the_disk() {
         }
         early.is_ok()
     });
-    appended.unwrap();
+    appended.unwrap().unwrap();
     assert!(!is_early, "the snapshot was acknowledged before the sync");
     raft.shutdown().await.unwrap();
 }

@@ -1,16 +1,17 @@
 //! [`Clients`] and [`Client`]: the network interface of openraft.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    any::Any,
+    collections::VecDeque,
     fmt,
     future::Future,
     io,
     marker::PhantomData,
-    sync::{Arc, Mutex},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use blixard_rpc::{Code, Status, observe::LogLimiter, status::OneLine};
+use blixard_rpc::{Status, internal::LogLimiter, status::OneLine};
 use futures_util::{
     FutureExt, Stream, StreamExt,
     future::{Either, join, select},
@@ -33,18 +34,18 @@ use crate::{
     Ask, Class, MemberId, RaftMessage, SendError, Transport,
     openraft::{
         codec::{decode, encode},
+        conversions::{AppendResult, HeartbeatResult, to_append, to_heartbeat},
         folder::{Folder, store_of},
         format::{Decode, Encode},
-        framed::{Splitter, has_own_nodes, write_snapshot},
-        observed::Observed,
+        framed::{Splitter, write_snapshot},
+        observed::{Observed, UNREADABLE},
+        readers::Readers,
         snapshot_data::SnapshotData,
         snapshot_file::SnapshotFile,
         store_id::StoreId,
-        version::{AppendResult, HeartbeatResult, to_append, to_heartbeat},
         with_store::{Ballot, Noted, WithStore},
     },
     platform::spawn_blocking,
-    state::lock,
 };
 
 use super::carry::Carry;
@@ -62,8 +63,7 @@ pub struct Clients<C, K = Transport, D = SnapshotFile> {
 struct Shared {
     refused_line: LogLimiter<60>,
     unsendable_line: LogLimiter<60>,
-    /// Members whose last response had notes, so that they read framed requests.
-    framing: Mutex<BTreeSet<MemberId>>,
+    readers: OnceLock<Arc<Readers>>,
 }
 
 impl<C> Clients<C> {
@@ -108,11 +108,16 @@ impl<C, K, D> Clients<C, K, D> {
     }
 
     /// Sets the data folder of this member. If it is in doubt, the member becomes the leader only if all voters agree.
+    ///
+    /// A folder of [`Folder::of`] also receives the incoming snapshots, unless `snapshot.directory` is set.
     #[must_use]
     pub fn folder(mut self, folder: &Folder) -> Self
     where
         K: Carry,
     {
+        if let Some(transport) = (&self.carry as &dyn Any).downcast_ref() {
+            folder.set_transport(transport);
+        }
         let carry = self.carry.clone();
         folder.set_ask(Box::new(move |to, message, within| {
             let carry = carry.clone();
@@ -212,52 +217,25 @@ where
         let within = option.hard_ttl() * 15 / 16;
         let answer = async {
             let observed = self.observed().filter(|_| ask == Ask::Heartbeat);
-            let notes = observed.and_then(|it| it.heartbeat_notes());
+            let notes = observed.and_then(|it| it.heartbeat_notes(self.to));
             let store = self.store;
             let message = encode(term, &Noted(WithStore { message, store }, notes))?;
             let answer = self.carry.ask(self.to, ask, message, within).await?;
-            Ok(self.open(&answer)?.0)
+            self.open(&answer)
         };
         answer
             .await
             .map_err(|error| self.map_error(action, within, error))
     }
 
-    /// Decodes a response. Also returns whether the member reads framed requests.
-    fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<(A, bool), SendError> {
+    /// Decodes a response, and passes its notes on.
+    fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<A, SendError> {
         let Noted(WithStore { message, store }, notes) = decode(answer)?;
         self.store = self.store.or(store);
-        let is_framed = notes.is_some();
-        if !(is_framed && self.reads_frames()) {
-            let mut framing = lock(&self.shared.framing);
-            set(&mut framing, self.to, is_framed);
-            if let Some(observed) = self.observed() {
-                set(&mut observed.progress().unframed, self.to, !is_framed);
-            }
+        if let Some(readers) = self.readers() {
+            readers.hear(self.to, notes.as_ref(), false);
         }
-        Ok((message, is_framed))
-    }
-
-    fn reads_frames(&self) -> bool {
-        lock(&self.shared.framing).contains(&self.to)
-    }
-
-    /// Sends a request without entries, whose response shows whether the member reads framed requests. A new leader can begin with a
-    /// snapshot, before the member has answered anything.
-    async fn learn_framing(
-        &mut self,
-        vote: VoteOf<C>,
-        option: RPCOption,
-    ) -> Result<(), RPCError<C>> {
-        let request = AppendEntriesRequest {
-            vote,
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        let requests = futures_util::stream::iter([request]);
-        let mut answers = self.stream_append(requests, option).await?;
-        answers.next().await.transpose().map(drop)
+        Ok(message)
     }
 
     async fn send_snapshot(
@@ -265,7 +243,7 @@ where
         vote: &VoteOf<C>,
         snapshot: SnapshotOf<C, D>,
     ) -> Result<SnapshotResponse<C>, SendError> {
-        let head = write_snapshot::<C>(vote, &snapshot.meta, self.reads_frames(), self.store);
+        let head = write_snapshot::<C>(vote, &snapshot.meta, self.store);
         let unsendable = |cause| self.unsendable(format!("the snapshot cannot be sent: {cause}"));
         let head = RaftMessage::new(term::<C>(vote), head.map_err(unsendable)?);
         let file = spawn_blocking(|| snapshot.snapshot.into_file())
@@ -280,6 +258,14 @@ where
 
     fn observed(&self) -> Option<Arc<Observed>> {
         self.carry.adapter_state()?.downcast().ok()
+    }
+
+    fn readers(&self) -> Option<&Arc<Readers>> {
+        if self.shared.readers.get().is_none() {
+            let readers = Arc::clone(self.observed()?.readers.get()?);
+            let _ = self.shared.readers.set(readers);
+        }
+        self.shared.readers.get()
     }
 
     /// Logs that a request cannot be encoded, and returns an error after which the engine backs off.
@@ -336,10 +322,6 @@ where
         {
             tracing::warn!(member = self.to, reason = %OneLine(status.message()), "a member refuses the requests of this one");
         }
-        // The member may have gone back to an earlier release, so the next request asks again.
-        if error.status().map(Status::code) == Some(Code::InvalidArgument) {
-            lock(&self.shared.framing).remove(&self.to);
-        }
         if let Some(observed) = self
             .observed()
             .filter(|_| self.class(action) >= Class::LogAppend)
@@ -347,7 +329,14 @@ where
             let cause = error
                 .status()
                 .map_or_else(String::new, |it| it.message().to_owned());
-            observed.progress().failures.insert(self.to, cause);
+            let mut progress = observed.progress();
+            if error
+                .status()
+                .is_some_and(|it| it.metadata().get(UNREADABLE).is_some())
+            {
+                progress.stopped.insert(self.to, cause.clone());
+            }
+            progress.failures.insert(self.to, cause);
         }
         match error {
             // A member that is known to be down will not answer sooner if the engine retries immediately.
@@ -411,7 +400,6 @@ where
             // The engine passes its heartbeat interval, but does not enforce it here.
             let open_timeout = option.soft_ttl().max(self.carry.patience());
             let appends = Appends {
-                is_framed: self.reads_frames().then_some(true),
                 has_succeeded: false,
                 client: self,
                 unsent: None,
@@ -462,9 +450,6 @@ where
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let sent = async {
-            if has_own_nodes::<C>() && !self.reads_frames() {
-                self.learn_framing(vote.clone(), option.clone()).await?;
-            }
             // The engine's timeout applies to a single chunk. The transport applies its own idle timeout instead.
             let answer = self.send_snapshot(&vote, snapshot).await;
             answer.map_err(|error| {
@@ -502,8 +487,6 @@ struct Appends<'s, C: RaftTypeConfig, K: Carry, D, S> {
     /// Requests of the engine. `None` after their end.
     input: Option<S>,
     stream: Option<(Option<mpsc::Sender<RaftMessage>>, K::Appends)>,
-    /// Whether the member reads framed requests. A member of an earlier release may have been upgraded, so each stream asks it again.
-    is_framed: Option<bool>,
     /// The request of which parts remain to be sent.
     unsent: Option<Splitter<C>>,
     /// What the member has stored of a request. The engine gets one response per request, so it learns this only if the rest fails.
@@ -533,10 +516,10 @@ where
 {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<C>, RPCError<C>>> {
         loop {
-            let window = if self.is_framed.is_some() && !self.client.was_refused {
-                IN_FLIGHT
-            } else {
+            let window = if self.client.was_refused {
                 1
+            } else {
+                IN_FLIGHT
             };
             let has_room = self.sent.len() < window
                 && self.sent_bytes < IN_FLIGHT_BYTES
@@ -603,7 +586,7 @@ where
         self.client.was_ever_refused |= self.client.was_refused;
         unsent.is_careful = self.client.was_ever_refused;
         let payload = unsent
-            .next(self.is_framed, self.client.store)
+            .next(self.client.store)
             .map_err(|cause| self.client.unsendable(cause))?;
         let message = RaftMessage::new(term::<C>(&unsent.request.vote), payload);
         let bytes = message.payload.len();
@@ -638,10 +621,9 @@ where
         &mut self,
         answer: Option<Result<RaftMessage, SendError>>,
     ) -> Result<Option<StreamAppendResult<C>>, SendError> {
-        let (result, is_framed) = self
+        let result = self
             .client
             .open::<StreamAppendResult<C>>(&answer.ok_or_else(stream_ended)??)?;
-        self.is_framed = Some(is_framed);
         let Ok(reached) = result else {
             return Ok(Some(result));
         };
@@ -665,14 +647,6 @@ where
     fn map_error(&self, error: SendError) -> RPCError<C> {
         self.client
             .map_error(RPCTypes::AppendEntries, self.open_timeout, error)
-    }
-}
-
-fn set(members: &mut BTreeSet<MemberId>, id: MemberId, is_contained: bool) {
-    if is_contained {
-        members.insert(id);
-    } else {
-        members.remove(&id);
     }
 }
 

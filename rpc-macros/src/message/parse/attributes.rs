@@ -1,6 +1,8 @@
 //! Finds the attributes of messages, fields and variants, and reports misplaced attributes.
 
-use syn::{Attribute, Data, Expr, ExprLit, Fields, Lit, Meta, Path, Token, punctuated::Punctuated};
+use syn::{
+    Attribute, Data, Expr, ExprLit, Fields, Ident, Lit, Meta, Path, Token, punctuated::Punctuated,
+};
 
 use crate::message::errors::Errors;
 
@@ -32,13 +34,16 @@ pub(crate) fn is_helper(attribute: &Attribute) -> bool {
     HELPERS
         .iter()
         .any(|helper| attribute.path().is_ident(helper))
+        || crate::attr::allows_difference(attribute)
 }
 
-const HELPERS: [&str; 11] = [
+const HELPERS: [&str; 13] = [
+    "message_beside",
     "message_bounds",
     "message_lent",
     "message_way",
     "not_sent",
+    "ignore_serde",
     "convert",
     "tag",
     "unknown",
@@ -77,6 +82,16 @@ pub(super) fn is_deprecated(attrs: &[Attribute]) -> bool {
     find(attrs, "deprecated").is_some()
 }
 
+/// Returns whether a struct has `#[repr(packed)]`.
+pub(super) fn is_packed(attrs: &[Attribute]) -> bool {
+    attrs
+        .iter()
+        .filter(|attr| attr.path().is_ident("repr"))
+        .flat_map(|attr| attr.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated))
+        .flatten()
+        .any(|hint| hint.path().is_ident("packed"))
+}
+
 pub(super) fn refuse_tag_and_unknown(attrs: &[Attribute], of: &str, errors: &mut Errors) {
     if let Some(attribute) = find(attrs, "tag") {
         errors.add_at(
@@ -95,6 +110,24 @@ pub(super) fn refuse_proto_name(attrs: &[Attribute], errors: &mut Errors) {
             "fields and variants have the same names in protobuf as in Rust: rename the item, or remove this attribute",
         );
     }
+}
+
+/// Returns whether a field lacks `#[not_sent]`. Reports invalid arguments of that attribute.
+pub(super) fn is_sent(attrs: &[Attribute], errors: &mut Errors) -> bool {
+    let Some(attribute) = find(attrs, "not_sent") else {
+        return true;
+    };
+    let is_valid = matches!(attribute.meta, Meta::Path(_))
+        || attribute
+            .parse_args()
+            .is_ok_and(|word: Ident| word == "omitted_by_hand");
+    if !is_valid {
+        errors.add_at(
+            attribute,
+            "write `#[not_sent]`, or `#[not_sent(omitted_by_hand)]` if a handwritten `Serialize` leaves the field out",
+        );
+    }
+    false
 }
 
 pub(super) fn refuse_not_sent(attrs: &[Attribute], errors: &mut Errors) {

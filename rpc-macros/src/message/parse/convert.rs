@@ -42,13 +42,13 @@ impl Conversion {
     /// Returns the trait that sends the field.
     pub(crate) fn by(&self) -> TokenStream {
         let conversion = match self {
-            Self::Serde => return quote!(Sendable<{ __rpc::SERDE }>),
+            Self::Serde => return quote!(Sendable<__rpc::Way<{ __rpc::SERDE }>>),
             Self::Text => quote!(__rpc::convert::Text),
             Self::As(sent) => quote!(__rpc::convert::As<#sent>),
             // The message implements the conversion, because the functions have no type.
             Self::Functions { .. } => quote!(Self),
         };
-        quote!(convert::ConvertedField<#conversion, _>)
+        quote!(Sendable<__rpc::convert::Converted<#conversion, _>>)
     }
 }
 

@@ -3,6 +3,7 @@
 use syn::{BinOp, DeriveInput, Expr, Fields, Lit, UnOp, Variant as SynVariant, spanned::Spanned};
 
 use super::{
+    allowed,
     attributes::{docs, find, flag, is_deprecated, refuse_not_sent, refuse_proto_name},
     fields::{fields_of, value_of},
     names::{Names, refuse_name},
@@ -38,7 +39,12 @@ pub(super) fn enum_of(
         );
     }
     let mut known = variants;
-    if let Some((_, place)) = unknown {
+    if let Some((variant, place)) = unknown {
+        allowed::refuse(
+            &variant.attrs,
+            "the `#[unknown]` variant has no name and no number: remove this attribute",
+            errors,
+        );
         known.remove(place);
     }
     // The `#[unknown]` variant has no name in protobuf.
@@ -113,6 +119,7 @@ fn numbers_of(
             docs: docs(&variant.attrs),
             number,
             is_chosen: variant.discriminant.is_some(),
+            allowed: allowed::of_variant(&variant.attrs, errors),
             deprecated: is_deprecated(&variant.attrs),
         });
     }
@@ -195,6 +202,7 @@ fn oneof_of(
             docs: docs(&variant.attrs),
             tag,
             is_chosen: find(&variant.attrs, "tag").is_some(),
+            allowed: allowed::of_variant(&variant.attrs, errors),
             payload,
             deprecated: is_deprecated(&variant.attrs),
         });

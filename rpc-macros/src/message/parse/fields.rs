@@ -5,8 +5,10 @@ use quote::{format_ident, quote};
 use syn::{Fields, Type, spanned::Spanned as _};
 
 use super::{
+    allowed,
     attributes::{
-        docs, find, flag, is_deprecated, refuse_proto_name, refuse_tag_and_unknown, refuse_unknown,
+        docs, find, flag, is_deprecated, is_sent, refuse_proto_name, refuse_tag_and_unknown,
+        refuse_unknown,
     },
     convert::Conversion,
     names::{Names, refuse_name},
@@ -34,8 +36,8 @@ pub(super) fn fields_of(fields: &Fields, errors: &mut Errors) -> Vec<Field> {
             refuse_unknown(&field.attrs, errors);
             reserved::refuse(&field.attrs, errors);
             refuse_proto_name(&field.attrs, errors);
-            let is_sent = flag(&field.attrs, "not_sent", errors).is_none();
-            let by = is_sent.then(|| trait_of(field, quote!(prost_field::ProstField<_>), errors));
+            let is_sent = is_sent(&field.attrs, errors);
+            let by = is_sent.then(|| trait_of(field, quote!(_), errors));
             let tag = tags.next(&field.attrs, &name(&ident), ident.span(), errors);
             Field {
                 ident,
@@ -44,8 +46,9 @@ pub(super) fn fields_of(fields: &Fields, errors: &mut Errors) -> Vec<Field> {
                 docs: docs(&field.attrs),
                 tag,
                 is_chosen: find(&field.attrs, "tag").is_some(),
+                allowed: allowed::of_field(field, errors),
                 ty: field.ty.clone(),
-                by: by.flatten().unwrap_or_else(|| quote!(Field)),
+                by: by.flatten().unwrap_or_else(|| quote!(Sendable)),
                 is_sent,
                 deprecated: is_deprecated(&field.attrs),
             }
@@ -62,14 +65,23 @@ pub(super) fn value_of(field: &syn::Field, errors: &mut Errors) -> Option<Payloa
         return None;
     }
     refuse_tag_and_unknown(&field.attrs, "the value of a variant", errors);
+    allowed::refuse(
+        &field.attrs,
+        "the only value of a variant is always sent and has no name: remove this attribute",
+        errors,
+    );
     Some(Payload::Value {
         ty: Box::new(field.ty.clone()),
-        by: trait_of(field, quote!(prost_field::ProstValue), errors).unwrap_or_else(present),
+        by: trait_of(field, quote!(__rpc::prost_field::One), errors).unwrap_or_else(present),
     })
 }
 
 /// Returns the trait that an attribute selects for a field. Reports a type that a field cannot have.
-fn trait_of(field: &syn::Field, prost: TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+fn trait_of(
+    field: &syn::Field,
+    prost_shape: TokenStream,
+    errors: &mut Errors,
+) -> Option<TokenStream> {
     if let Some(conversion) = Conversion::of(field, errors) {
         return Some(conversion.by());
     }
@@ -78,14 +90,14 @@ fn trait_of(field: &syn::Field, prost: TokenStream, errors: &mut Errors) -> Opti
         content(field, "message_lent"),
     ) {
         (Some(way), Some(slice)) => Some(quote!(Lendable<#slice, { #way }>)),
-        (Some(way), None) => Some(quote!(Sendable<{ #way }>)),
+        (Some(way), None) => Some(quote!(Sendable<__rpc::Way<{ #way }>>)),
         (None, _) => {
             refuse_borrowed(&field.ty, errors);
             None
         }
     };
     flag(&field.attrs, "prost", errors)
-        .map(|_| prost)
+        .map(|_| quote!(Sendable<__rpc::prost_field::Prost<#prost_shape>>))
         .or(picked)
 }
 

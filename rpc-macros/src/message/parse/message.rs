@@ -1,10 +1,12 @@
 //! Parses the type as a whole: its kind, its name in protobuf and its enclosing message.
 
-use syn::{Data, DeriveInput, Error, Fields, Ident, LitStr, Result};
+use syn::{Attribute, Data, DeriveInput, Error, Fields, Ident, LitStr, Result};
 
 use super::{
+    allowed,
     attributes::{
-        docs, find, gated, is_deprecated, is_helper, refuse_not_sent, refuse_tag_and_unknown,
+        docs, find, gated, is_deprecated, is_helper, is_packed, refuse_not_sent,
+        refuse_tag_and_unknown,
     },
     enums::enum_of,
     fields::{fields_of, refuse_borrowed},
@@ -30,6 +32,11 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     let proto_name = proto_name_of(input, &mut errors);
     refuse_tag_and_unknown(&input.attrs, "a type", &mut errors);
     refuse_not_sent(&input.attrs, &mut errors);
+    allowed::refuse(
+        &input.attrs,
+        "this attribute belongs on a field or a variant: move it there; a type can be renamed without it",
+        &mut errors,
+    );
     let kind = match &input.data {
         Data::Struct(data) => Some(
             newtype(&input.ident, &data.fields, &mut errors)
@@ -66,6 +73,7 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
     Ok(Message {
         ident: input.ident.clone(),
         target: Target::of(input),
+        is_beside: find(&input.attrs, "message_beside").is_some(),
         is_lent: find(&input.attrs, "message_lent").is_some(),
         proto_name,
         docs: docs(&input.attrs),
@@ -73,6 +81,7 @@ pub(crate) fn message(input: &DeriveInput) -> Result<Message> {
         reserved,
         deprecated: is_deprecated(&input.attrs),
         is_unit: matches!(&input.data, Data::Struct(data) if data.fields == Fields::Unit),
+        is_packed: is_packed(&input.attrs),
         gated: gated(&input.attrs),
         kind,
     })
@@ -84,7 +93,13 @@ fn newtype(own: &Ident, fields: &Fields, errors: &mut Errors) -> Option<Kind> {
         .iter()
         .next()
         .filter(|it| it.ident.is_none() && fields.len() == 1)?;
-    if field.attrs.iter().any(is_helper) || mentions(&field.ty, |it| it == own || it == "Self") {
+    allowed::refuse(
+        &field.attrs,
+        "a struct around one value is sent like the value: move this attribute to the fields of this type",
+        errors,
+    );
+    let changes_form = |attr: &Attribute| is_helper(attr) && !attr.path().is_ident("ignore_serde");
+    if field.attrs.iter().any(changes_form) || mentions(&field.ty, |it| it == own || it == "Self") {
         return None;
     }
     refuse_borrowed(&field.ty, errors);

@@ -1,5 +1,6 @@
 //! Parses a struct or enum into the model. All mistakes are reported at once, each on the smallest span, with the correct form.
 
+mod allowed;
 mod attributes;
 mod convert;
 mod enums;
@@ -10,5 +11,5 @@ mod reserved;
 mod tags;
 
 pub(super) use attributes::{has_cfg, is_helper};
-pub(super) use convert::Conversion;
+pub(crate) use convert::Conversion;
 pub(super) use message::message;

@@ -3,7 +3,7 @@
 //! each other.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{format_ident, quote, quote_spanned};
+use quote::{quote, quote_spanned};
 use syn::{FnArg, Pat, ext::IdentExt};
 
 use super::{common, ways};
@@ -25,11 +25,11 @@ pub(super) fn client(service: &Service) -> TokenStream {
             .iter()
             .any(|name| it.signature.ident.unraw() == name)
     };
-    let without_base = service.without_deref || service.methods.iter().any(is_in_base);
+    let without_base = service.methods.iter().any(is_in_base);
     let base = without_base.then(|| quote!(; without_base));
     quote! {
         ::blixard_rpc::__client!(#vis #client #connect #base);
-        impl<__C: __rpc::Dispatch + __rpc::Clone> #ident for #client<__C> {
+        impl<__C: __rpc::Dispatch + ::core::clone::Clone> #ident for #client<__C> {
             #(#methods)*
         }
     }
@@ -82,10 +82,14 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
         _ => (quote!(), request),
     };
     let arguments = quote!(&__METHODS[#index], #request);
-    let (here, mut shape) = (common::error_span(method), common::shape(method));
-    if method.is_lent() {
-        shape = format_ident!("{}_lent", shape);
-    }
+    let (here, shape) = (common::error_span(method), common::shape(method));
+    // A reference could also be the request itself, so the compiler cannot infer the marker.
+    let marker = match shape.to_string().as_str() {
+        "unary" if method.is_lent() => quote!(::<__rpc::ByReference, _, _>),
+        "server_streaming" if method.is_lent() => quote!(::<__rpc::ByReference, _, _, _>),
+        "oneway" if method.is_lent() => quote!(::<__rpc::ByReference>),
+        _ => quote!(),
+    };
     let carrier = match &method.context {
         Some(cx) => {
             let cx = common::context(method, &quote!(as_context), quote!(#cx));
@@ -96,7 +100,7 @@ fn call(service: &Service, method: &Method, position: usize) -> TokenStream {
         }
         None => quote_spanned!(here=> self.0),
     };
-    quote_spanned!(here=> #made #carrier.#shape(#arguments))
+    quote_spanned!(here=> #made #carrier.#shape #marker(#arguments))
 }
 
 /// Generates the request from the arguments.
@@ -127,7 +131,7 @@ fn request(service: &Service, method: &Method) -> TokenStream {
         },
         Request::Stream { argument, .. } if method.is_lent() => {
             let (first, request) = (lent(quote!(FirstVariant)), service.request(method));
-            quote!(__rpc::Some(#first), __rpc::wrap_items(#argument, #request::Item))
+            quote!((#first, __rpc::wrap_items(#argument, #request::Item)))
         }
         Request::Stream { argument, .. } => quote!(#argument),
         Request::Fields(_) if method.is_lent() => lent(quote!(Struct)),

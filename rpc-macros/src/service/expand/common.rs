@@ -95,7 +95,7 @@ pub(super) fn index(service: &Service, position: usize) -> TokenStream {
             .filter_map(|cfg| cfg.meta.require_list().ok())
             .map(|list| &list.tokens);
         let times = (count > 1).then(|| quote!(#count *));
-        quote!(#times ::core::cfg!(all(#(#conditions),*)) as __rpc::usize)
+        quote!(#times ::core::cfg!(all(#(#conditions),*)) as ::core::primitive::usize)
     });
     quote!(#fixed #(+ #conditional)*)
 }

@@ -54,27 +54,16 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
     let Method { docs, settings, .. } = method;
     let path = format!("/{}/{}", service.full_name, method.name);
     let is_usual = !service.serde && method.unless_context.is_none();
-    let sent = |ty: &Type, place, constant: &str, errors: TokenStream| {
-        if is_usual && place == Place::Whole && constant == "PART" {
+    let sent = |ty: &Type, place, errors: TokenStream| {
+        if is_usual && place == Place::Whole {
             return quote!([#ty]);
         }
-        let (way, constant) = (
-            ways::of(service, method, ty, place),
-            format_ident!("{constant}"),
-        );
-        quote!((<#ty as __rpc::Transferable<{ #way } #errors>>::#constant))
+        let way = ways::of(service, method, ty, place);
+        quote!((<#ty as __rpc::Transferable<{ #way } #errors>>::PART))
     };
-    let constant = if settings.no_side_effects.is_some() {
-        "WITHOUT_EFFECTS"
-    } else {
-        "PART"
-    };
-    let request = |ty: &Type, place| sent(ty, place, constant, quote!());
+    let request = |ty: &Type, place| sent(ty, place, quote!());
     let request = match (&method.request, ways::of_slice(service, method)) {
-        (_, Some(slice)) => {
-            let constant = format_ident!("{constant}");
-            quote!((#slice::#constant))
-        }
+        (_, Some(slice)) => quote!((#slice::PART)),
         (Request::Unit, _) => request(&Type::Verbatim(quote!(())), Place::Whole),
         (Request::Message { ty, .. }, _) => request(ty, ways::alone(ty)),
         (Request::Stream { item, beside, .. }, _) if beside.is_empty() => {
@@ -85,7 +74,7 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
             Place::Whole,
         ),
     };
-    let response = |ty: &Type, place| Some(sent(ty, place, "PART", quote!(, _, _)));
+    let response = |ty: &Type, place| Some(sent(ty, place, quote!(, _, _)));
     let response = match &method.response {
         Response::Nothing => None,
         Response::Message(ty) => response(ty, ways::alone(ty)),
@@ -101,10 +90,11 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
     let created = match (response, &method.signature.output) {
         (Some(response), ReturnType::Type(_, output)) => {
             let shape = format_ident!("{}", wire_name(&common::shape(method)));
-            // The `.proto` files of the releases do not have the error of a generic alias.
+            // The error of a generic alias stays out of the `.proto` file, which users have checked in.
             let is_declared = common::own_error(method).is_some()
                 || last(output).is_some_and(|it| it.arguments.is_none());
-            let error = is_declared.then(|| quote!(.with_error(__rpc::Pick::<#output>::ERROR)));
+            let error =
+                is_declared.then(|| quote!(.with_error(__rpc::TraitProbe::<#output>::ERROR)));
             quote!(__rpc::of!(#request #response in #output).method(#path, __rpc::Shape::#shape) #error)
         }
         _ => quote!(__rpc::of!(#path, #request)),
@@ -124,8 +114,11 @@ fn describe(service: &Service, method: &Method) -> TokenStream {
 }
 
 fn with_settings(settings: &MethodSettings) -> TokenStream {
-    let idempotent = (settings.idempotent || settings.no_side_effects.is_some())
-        .then(|| quote!(.with_idempotent()));
+    let idempotent = if settings.no_side_effects.is_some() {
+        Some(quote!(.without_side_effects()))
+    } else {
+        settings.idempotent.then(|| quote!(.with_idempotent()))
+    };
     let deadline = settings.deadline.map(|deadline| {
         let duration = if deadline.subsec_nanos() == 0 {
             let seconds = Literal::u64_unsuffixed(deadline.as_secs());

@@ -43,7 +43,7 @@ pub(crate) fn fallback(input: &RawTrait, parsed: &model::Service) -> TokenStream
         RawItem::Other(item) => quote!(#item),
     });
     let supertraits = supertraits.iter();
-    let names = service::names(vis, ident, &parsed.prefix, &ident.to_string(), &[]);
+    let names = service::names(parsed, &ident.to_string(), &[]);
     let implementations = implementations(input, parsed);
     quote! {
         #(#attrs)*
@@ -135,14 +135,13 @@ fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
     let RawTrait { vis, ident, .. } = input;
     let client = parsed.client();
     let marker = parsed.marker();
-    let base = parsed.without_deref.then(|| quote!(; without_base));
     let own = quote! {
         impl #marker {
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }
         }
-        ::blixard_rpc::__client!(#vis #client, connect #base);
+        ::blixard_rpc::__client!(#vis #client, connect);
     };
     if !input.generics.params.is_empty() {
         return own;
@@ -151,7 +150,7 @@ fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
     quote! {
         #own
         impl<__T: #ident> __rpc::Service<__T> for #marker {
-            const NAME: &'static __rpc::str = "";
+            const NAME: &'static ::core::primitive::str = "";
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }
@@ -202,7 +201,7 @@ fn stub(input: &RawTrait, client: &Ident) -> Option<TokenStream> {
     });
     (unsafety.is_empty() && !has_supertrait && input.generics.where_clause.is_none()).then(|| {
         quote! {
-            impl<__C: __rpc::Dispatch + __rpc::Clone> #ident for #client<__C> {
+            impl<__C: __rpc::Dispatch + ::core::clone::Clone> #ident for #client<__C> {
                 #(#methods)*
             }
         }
@@ -268,4 +267,13 @@ fn returns_impl(output: &ReturnType) -> bool {
 }
 
 /// Attributes that the compiler does not accept on an argument.
-const ARGUMENT_SETTINGS: [&str; 5] = ["tag", "convert", "prost", "rpc", "doc"];
+const ARGUMENT_SETTINGS: [&str; 8] = [
+    "tag",
+    "convert",
+    "prost",
+    "rpc",
+    "doc",
+    "empty_if_missing",
+    "ignorable",
+    "renamed_from",
+];

@@ -8,6 +8,7 @@ mod client;
 mod common;
 mod descriptor;
 mod fallback;
+mod lints;
 mod requests;
 mod server;
 mod service;
@@ -24,19 +25,14 @@ use crate::service::model::Service;
 pub(crate) fn service(service: &Service) -> TokenStream {
     let item = service::item(service);
     let requests = requests::requests(service);
-    let names = service::names(
-        &service.vis,
-        &service.ident,
-        &service.prefix,
-        &service.full_name,
-        &service.attrs,
-    );
+    let names = service::names(service, &service.full_name, &service.attrs);
     let descriptor = descriptor::descriptor(service);
     let server = server::server(service);
     let client = client::client(service);
     let shared = client::shared(service);
     let connect = client::connect(service);
     let allow = common::allow(service);
+    let lints = lints::lints(service);
     quote! {
         #item
         #(#requests)*
@@ -49,6 +45,7 @@ pub(crate) fn service(service: &Service) -> TokenStream {
             #server
             #client
             #shared
+            #(#lints)*
         };
     }
 }

@@ -69,6 +69,7 @@ fn parts(service: &Service, method: &Method) -> Option<TokenStream> {
     );
     Some(quote! {
         #head
+        #[message_beside]
         #vis enum #name {
             #[doc = "The first message of the stream has the arguments."]
             Arguments(#arguments),

@@ -46,7 +46,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
     };
     quote! {
         impl<__T: #ident> __rpc::Service<__T> for #marker {
-            const NAME: &'static __rpc::str = #full_name;
+            const NAME: &'static ::core::primitive::str = #full_name;
             const WITHOUT_CONTEXT: &'static [::core::primitive::usize] = &[#(#without_context),*];
             #inline
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
@@ -145,7 +145,7 @@ fn serve(service: &Service, method: &Method) -> TokenStream {
         }
         Request::Stream { position, .. } if method.is_lent() => {
             let [first, item] = [quote!(Arguments), quote!(Item)]
-                .map(|it| quote!(|part| match part { #ty::#it(value) => __rpc::Some(value), _ => __rpc::None }));
+                .map(|it| quote!(|part| match part { #ty::#it(value) => ::core::option::Option::Some(value), _ => ::core::option::Option::None }));
             before = quote!(let request = call.arguments(#first).await?;);
             arguments.insert(*position, quote!(__rpc::unwrap_items(parts, #item)));
             quote!(parts)

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Attribute, Ident, Visibility, ext::IdentExt};
+use syn::{Attribute, Visibility, ext::IdentExt};
 
 use super::common;
 use crate::service::model::{self, Method, Service};
@@ -32,29 +32,23 @@ pub(super) fn item(service: &Service) -> TokenStream {
 }
 
 /// Generates the types of the client, the server and the marker.
-pub(super) fn names(
-    vis: &Visibility,
-    service: &Ident,
-    prefix: &Ident,
-    full_name: &str,
-    attrs: &[Attribute],
-) -> TokenStream {
-    let client = model::client(prefix);
-    let server = model::server(prefix);
-    let marker = model::marker(prefix);
+pub(super) fn names(service: &Service, full_name: &str, attrs: &[Attribute]) -> TokenStream {
+    let client = service.client();
+    let server = model::server(&service.prefix);
+    let marker = service.marker();
     let deprecated = attrs
         .iter()
         .filter(|attr| attr.path().is_ident("deprecated"))
         .collect::<Vec<_>>();
-    let plain = service.unraw();
+    let plain = service.ident.unraw();
     let client_docs = format!(
         "Client of [`{plain}`]. Implements the trait: each method sends one call through the channel."
     );
     let server_docs = format!(
         "Server of [`{plain}`]. Add it to a router to serve an implementation of the trait."
     );
-    let marker_docs = format!("Represents the service `{full_name}`, which `{plain}` declares.");
-    let vis = match vis {
+    let marker_docs = format!("Represents the service `{full_name}`.");
+    let vis = match &service.vis {
         Visibility::Inherited => quote!(pub(self)),
         vis => quote!(#vis),
     };

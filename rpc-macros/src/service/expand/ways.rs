@@ -47,7 +47,8 @@ pub(super) fn of(service: &Service, method: &Method, ty: &Type, place: Place) ->
     }
 }
 
-/// Returns the place of the only argument or of a result. A `Vec` of an alias of `u8` is a field like other lists, as in the releases.
+/// Returns the place of the only argument or of a result. A `Vec` of an alias of `u8` is a field like other lists.
+/// That decides the bytes of the call, so it must not change.
 pub(super) fn alone(written: &Type) -> Place {
     let is_list = named(written, "Vec")
         .is_some_and(|it| matches!(arguments(it)[..], [item] if named(item, "u8").is_none()));

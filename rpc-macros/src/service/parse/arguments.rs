@@ -119,6 +119,7 @@ fn belongs_to_field(attr: &Attribute) -> bool {
     ["tag", "convert", "prost", "doc"]
         .iter()
         .any(|name| attr.path().is_ident(name))
+        || attr::allows_difference(attr)
 }
 
 fn tag(argument: &PatType, errors: &Errors) -> Option<(u32, Attribute)> {

@@ -1,6 +1,6 @@
 //! Combines the arguments of a method into its request: no data, one message, the fields of a generated message, or a stream.
 
-use syn::{Ident, ext::IdentExt};
+use syn::{Attribute, Ident, ext::IdentExt};
 
 use super::{arguments::Argument, types};
 use crate::{
@@ -43,6 +43,7 @@ pub(super) fn request(
     if let [argument] = &arguments[..]
         && argument.tag.is_none()
         && !has(argument, "convert")
+        && !argument.attrs.iter().any(attr::allows_difference)
         // A list of messages of prost is a field with this attribute.
         && !(types::is_container(&argument.ty) && has(argument, "prost"))
     {
@@ -75,13 +76,21 @@ fn item(argument: &Argument, settings: &MethodSettings, errors: &Errors) -> Opti
         );
         return None;
     }
-    // The releases accept and ignore the other conversions here.
-    if let Some(attr) = argument
-        .attrs
-        .iter()
-        .find(|it| it.parse_args().is_ok_and(|it: Ident| it == "serde"))
-    {
-        errors.at(attr, "a stream is not a field: remove this attribute, and write `#[iroh_service(serde)]` before the trait");
+    if let Some(attr) = argument.attrs.iter().find(|it| attr::allows_difference(it)) {
+        errors.at(
+            attr,
+            "a stream is not a field, and its name is not compared: remove this attribute",
+        );
+        return None;
+    }
+    let is_conversion = |attr: &&Attribute| attr.path().is_ident("convert");
+    if let Some(attr) = argument.attrs.iter().find(is_conversion) {
+        let is_serde = attr.parse_args().is_ok_and(|how: Ident| how == "serde");
+        errors.at(attr, if is_serde {
+            "a stream is not a field: remove this attribute, and write `#[iroh_service(serde)]` before the trait"
+        } else {
+            "a stream is not a field: remove this attribute, and send items of a `#[message]` struct whose field has it"
+        });
         return None;
     }
     if settings.oneway.is_some() {

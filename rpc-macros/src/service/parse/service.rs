@@ -15,7 +15,12 @@ use crate::{
 };
 
 /// Parses a service. Reports invalid methods and leaves them out.
-pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) -> Service {
+pub(crate) fn service(
+    input: &RawTrait,
+    settings: TokenStream,
+    suffix: String,
+    errors: &Errors,
+) -> Service {
     let before = errors.len();
     let settings = attr::service_settings(settings, errors);
     let rust_name = input.ident.unraw().to_string();
@@ -44,12 +49,12 @@ pub(crate) fn service(input: &RawTrait, settings: TokenStream, errors: &Errors) 
         vis: input.vis.clone(),
         ident: input.ident.clone(),
         prefix: settings.prefix.unwrap_or_else(|| input.ident.clone()),
+        suffix,
         full_name: match settings.package {
             Some(package) => format!("{package}.{name}"),
             None => name,
         },
         file_descriptor_set: settings.file_descriptor_set,
-        without_deref: settings.without_deref,
         serde: settings.serde,
         methods,
     }

@@ -91,7 +91,7 @@ fn unknown_generic(ty: &Type) -> Option<&PathSegment> {
 }
 
 /// Common generic types that are neither `Result` nor `Streaming`.
-const GENERIC: [&str; 18] = [
+const GENERIC: [&str; 17] = [
     "Rc",
     "Cow",
     "Range",
@@ -104,7 +104,6 @@ const GENERIC: [&str; 18] = [
     "BTreeSet",
     "VecDeque",
     "Json",
-    "Postcard",
     "Response",
     "BoxFuture",
     "BoxStream",

@@ -13,6 +13,15 @@ use crate::wire::{self, WireError, limits::BATCH_BYTES};
 #[derive(Clone, Debug)]
 pub struct Batch(Messages);
 
+/// The number of messages that the reader of a body asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Amount {
+    /// One message. The source should not produce the following ones yet.
+    One,
+    /// The messages that are ready together. The source decides how many these are.
+    Ready,
+}
+
 #[derive(Clone, Debug)]
 enum Messages {
     One(Bytes),
@@ -83,14 +92,25 @@ impl Batch {
     pub(crate) fn take_prefixed(bytes: &mut Bytes, limit_bytes: usize) -> Option<Self> {
         let mut rest = &bytes[..bytes.len().min(BATCH_BYTES)];
         let (before, mut count) = (rest.len(), 0);
+        // No protobuf message begins with zero. The details of a status do, and their reader must see them.
         while let Some((message, after)) = split_prefixed(rest)
             && message.len() <= limit_bytes
+            && message.first() != Some(&0)
         {
             rest = after;
             count += 1;
         }
         let whole_bytes = before - rest.len();
         (count > 1).then(|| Self(Messages::Prefixed(bytes.split_to(whole_bytes))))
+    }
+
+    /// Takes the next message, or all. Returns `None` if there is none.
+    #[inline]
+    pub(crate) fn split_off(&mut self, amount: Amount) -> Option<Self> {
+        match amount {
+            Amount::One => self.next().map(Self::one),
+            Amount::Ready => (!self.is_empty()).then(|| mem::take(self)),
+        }
     }
 
     /// Returns whether all messages have been taken.
@@ -190,6 +210,13 @@ fn split_prefixed(messages: &[u8]) -> Option<(&[u8], &[u8])> {
         return None;
     };
     rest.split_at_checked(u32::from_be_bytes([a, b, c, d]) as usize)
+}
+
+impl From<Bytes> for Batch {
+    #[inline]
+    fn from(message: Bytes) -> Self {
+        Self::one(message)
+    }
 }
 
 impl Default for Batch {

@@ -1,16 +1,17 @@
 //! [`Body`]: the encoded messages of one direction of a call.
 
 use std::{
+    any::Any,
     fmt,
     future::poll_fn,
     mem,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
 
-use super::Batch;
+use super::batch::{Amount, Batch};
 use crate::{metadata::Metadata, status::Result};
 
 /// Encoded messages of one direction of a call: none, one, or a stream that ends successfully or with a status.
@@ -27,31 +28,56 @@ pub struct Body {
 enum Kind {
     /// At most one message.
     Single(Option<Bytes>),
-    Stream(Pin<Box<dyn BodyStream>>),
+    Stream(Pin<Box<dyn Source>>),
 }
 
 /// Source of encoded messages.
 pub trait BodyStream: Send {
-    /// Polls for the next message. `None` ends the stream successfully, an error ends it with that status. The source is not polled again
-    /// after either.
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>>;
+    /// Polls for the next messages, or for the end. An error ends the stream with that status. The source is not polled after its end.
+    ///
+    /// A wrapper that does not inspect the messages passes `amount` on to [`Body::poll_part`], so that batches are preserved.
+    fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, amount: Amount) -> Poll<Result<Part>>;
+}
 
-    /// Polls for the messages that are ready together. The source decides how many messages a batch contains. The end is reported as by
-    /// [`poll_message`](Self::poll_message).
+/// The next part of a body.
+#[derive(Debug)]
+pub enum Part {
+    /// The next messages.
+    Messages(Batch),
+    /// The successful end, with the trailing metadata.
+    End(Metadata),
+}
+
+impl Part {
+    /// Converts the item of a stream that has no trailing metadata.
     ///
-    /// Callers may alternate between both methods: each message is returned exactly once, and in order.
-    ///
-    /// A wrapper that does not inspect the messages should forward this method to the wrapped body, so that batches are preserved.
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.poll_message(cx)
-            .map(|message| message.map(|message| message.map(Batch::one)))
+    /// # Errors
+    /// Returns the error in `item`.
+    #[inline]
+    pub fn of(item: Option<Result<impl Into<Batch>>>) -> Result<Self> {
+        Self::or_end(item, Metadata::new)
     }
 
-    /// Returns the trailing metadata. Called once, after the stream has ended successfully.
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        Metadata::new()
+    /// Converts the item of a stream. `trailers` runs at its end.
+    ///
+    /// # Errors
+    /// Returns the error in `item`.
+    #[inline]
+    pub fn or_end(
+        item: Option<Result<impl Into<Batch>>>,
+        trailers: impl FnOnce() -> Metadata,
+    ) -> Result<Self> {
+        match item {
+            Some(messages) => Ok(Self::Messages(messages?.into())),
+            None => Ok(Self::End(trailers())),
+        }
     }
 }
+
+/// A [`BodyStream`] whose type can be found out.
+trait Source: BodyStream + Any {}
+
+impl<S: BodyStream + Any> Source for S {}
 
 impl Body {
     /// Creates a body without messages.
@@ -84,6 +110,28 @@ impl Body {
         Self {
             kind: Kind::Stream(Box::pin(stream)),
             trailers: Metadata::new(),
+        }
+    }
+
+    /// Creates a body from the function that polls it.
+    pub(crate) fn from_fn<F>(poll: F) -> Self
+    where
+        F: FnMut(&mut Context<'_>, Amount) -> Poll<Result<Part>> + Send + 'static,
+    {
+        Self::stream(FromFn(poll))
+    }
+
+    /// Creates a stream that consists of an error.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn failed(status: crate::status::Status) -> Self {
+        Self::from_fn(move |_, _| Poll::Ready(Err(status.clone())))
+    }
+
+    /// Returns the stream of the body, if it has this type.
+    pub(crate) fn source<S: Any>(&self) -> Option<&S> {
+        match &self.kind {
+            Kind::Stream(stream) => (&**stream as &dyn Any).downcast_ref(),
+            Kind::Single(_) => None,
         }
     }
 
@@ -121,36 +169,65 @@ impl Body {
 
     /// Polls for the next message. Returns `None` after the end, however often it is called.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.poll(cx, |message| message, |stream, cx| stream.poll_message(cx))
+        if let Kind::Single(message) = &mut self.kind {
+            return Poll::Ready(message.take().map(Ok));
+        }
+        loop {
+            let Some(mut batch) = ready!(self.poll_messages(cx, Amount::One)?) else {
+                return Poll::Ready(None);
+            };
+            let first = batch.next();
+            if !batch.is_empty() {
+                self.put_back(batch);
+            }
+            if let Some(first) = first {
+                return Poll::Ready(Some(Ok(first)));
+            }
+        }
     }
 
     /// Polls for the messages that are ready together. Returns `None` after the end, however often it is called.
+    #[inline]
     pub fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.poll(cx, Batch::one, |stream, cx| stream.poll_batch(cx))
+        self.poll_messages(cx, Amount::Ready)
+    }
+
+    /// Polls for the next part, for a [`BodyStream`] that wraps this body. The end contains the trailing metadata.
+    #[inline]
+    pub fn poll_part(&mut self, cx: &mut Context<'_>, amount: Amount) -> Poll<Result<Part>> {
+        let next = ready!(self.poll_messages(cx, amount));
+        Poll::Ready(Part::or_end(next, || self.take_trailers()))
     }
 
     #[inline]
-    fn poll<T>(
+    fn poll_messages(
         &mut self,
         cx: &mut Context<'_>,
-        one: impl FnOnce(Bytes) -> T,
-        poll: impl FnOnce(Pin<&mut dyn BodyStream>, &mut Context<'_>) -> Poll<Option<Result<T>>>,
-    ) -> Poll<Option<Result<T>>> {
+        amount: Amount,
+    ) -> Poll<Option<Result<Batch>>> {
         let end = match &mut self.kind {
-            Kind::Single(message) => return Poll::Ready(message.take().map(one).map(Ok)),
-            Kind::Stream(stream) => match poll(stream.as_mut(), cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Some(Ok(message))) => return Poll::Ready(Some(Ok(message))),
-                Poll::Ready(Some(Err(status))) => Some(Err(status)),
-                Poll::Ready(None) => {
-                    let trailers = stream.as_mut().trailers();
+            Kind::Single(message) => return Poll::Ready(message.take().map(Batch::one).map(Ok)),
+            Kind::Stream(stream) => match ready!(stream.as_mut().poll_part(cx, amount)) {
+                Ok(Part::Messages(batch)) => return Poll::Ready(Some(Ok(batch))),
+                Ok(Part::End(trailers)) => {
                     self.trailers.extend(trailers);
                     None
                 }
+                Err(status) => Some(Err(status)),
             },
         };
         self.kind = Kind::Single(None);
         Poll::Ready(end)
+    }
+
+    /// Puts messages that were read in front of the others.
+    #[cold]
+    pub(crate) fn put_back(&mut self, mut batch: Batch) {
+        let mut rest = mem::replace(self, Self::empty());
+        *self = Self::from_fn(move |cx, amount| match batch.split_off(amount) {
+            Some(messages) => Poll::Ready(Ok(Part::Messages(messages))),
+            None => rest.poll_part(cx, amount),
+        });
     }
 
     /// Returns the next message, or `None` if the body has ended successfully.
@@ -162,6 +239,21 @@ impl Body {
     /// Dropping the future loses no message.
     pub async fn next(&mut self) -> Option<Result<Bytes>> {
         poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Keeps `guard` until the stream has ended or is dropped. A body without a stream has ended already.
+    pub(crate) fn hold(&mut self, guard: impl Send + 'static) {
+        self.observe(move |_| {
+            let _held = &guard;
+        });
+    }
+
+    /// Passes each part of a stream to `observer`, which may change it. The stream is dropped before the observer.
+    pub(crate) fn observe(&mut self, observer: impl FnMut(&mut Result<Part>) + Send + 'static) {
+        self.kind = match mem::replace(&mut self.kind, Kind::Single(None)) {
+            Kind::Stream(stream) => Kind::Stream(Box::pin(Observed { stream, observer })),
+            single @ Kind::Single(_) => single,
+        };
     }
 
     /// Takes the trailing metadata, which is complete once the body has ended.
@@ -177,5 +269,38 @@ impl fmt::Debug for Body {
             Kind::Single(Some(message)) => write!(f, "Body({} bytes)", message.len()),
             Kind::Stream(_) => f.write_str("Body(stream)"),
         }
+    }
+}
+
+struct Observed<O> {
+    stream: Pin<Box<dyn Source>>,
+    observer: O,
+}
+
+impl<O> Unpin for Observed<O> {}
+
+impl<O: FnMut(&mut Result<Part>) + Send> BodyStream for Observed<O> {
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let mut part = ready!(self.stream.as_mut().poll_part(cx, amount));
+        (self.observer)(&mut part);
+        Poll::Ready(part)
+    }
+}
+
+struct FromFn<F>(F);
+
+impl<F> Unpin for FromFn<F> {}
+
+impl<F: FnMut(&mut Context<'_>, Amount) -> Poll<Result<Part>> + Send> BodyStream for FromFn<F> {
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        (self.0)(cx, amount)
     }
 }

@@ -1,11 +1,12 @@
 //! [`Sender`]: feeds a stream from another task, and tells the reader whether the stream is complete.
 
 use std::{
-    any::Any,
     fmt,
-    panic::resume_unwind,
     pin::Pin,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     thread,
 };
@@ -19,27 +20,35 @@ use crate::status::{Result, Status};
 /// Feeds a [`Streaming`](crate::Streaming) from another task.
 ///
 /// [`finish`](Self::finish) completes the stream, and [`fail`](Self::fail) ends it with an error.
-/// The function that created the sender determines the effect of dropping it.
+/// A sender that is dropped without either ends the stream with `UNKNOWN`. In [`Streaming::spawn`](crate::Streaming::spawn), the result of the
+/// producer decides instead, except for senders that outlive it.
 ///
-/// Clones feed the same stream, which ends when the last of them is gone. Where `finish` is required,
-/// each clone must call it. A clone that fails ends the stream for all.
+/// Clones feed the same stream, which ends when the last of them is gone. Each clone must call
+/// `finish`. A clone that fails ends the stream for all.
 pub struct Sender<T, E = Status> {
     items: mpsc::Sender<Result<T, E>>,
     /// Reason why the stream is incomplete. It needs no room in the buffer, and is set before
     /// `items` is dropped. A reader that has seen the end of the items therefore sees the reason.
     interruption: Arc<Interruption>,
-    /// Whether dropping the sender leaves the stream incomplete.
-    must_finish: bool,
+    duty: Duty,
+}
+
+/// What it means if a sender is dropped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Duty {
+    /// The stream is incomplete.
+    MustFinish,
+    /// The result of the producer covers this sender, unless the producer has returned already.
+    Lent,
+    Finished,
 }
 
 #[derive(Default)]
 struct Interruption {
     reason: OnceLock<&'static str>,
     reader: AtomicWaker,
+    has_producer_returned: AtomicBool,
 }
-
-// `Sender` had this auto trait in the release.
-impl std::panic::RefUnwindSafe for Interruption {}
 
 impl<T, E> Sender<T, E> {
     /// Sends one item. Waits while the buffer is full.
@@ -80,7 +89,7 @@ impl<T, E> Sender<T, E> {
 
     /// Completes the stream after the items that were sent, once all clones have done the same.
     pub fn finish(mut self) {
-        self.must_finish = false;
+        self.duty = Duty::Finished;
     }
 
     /// Ends the stream with an error. Waits while the buffer is full.
@@ -91,7 +100,7 @@ impl<T, E> Sender<T, E> {
     /// # Cancel safety
     /// If the future is dropped, the stream ends with `UNKNOWN` instead of `error`.
     pub fn fail(mut self, error: E) -> impl Future<Output = Result<()>> {
-        self.must_finish = true;
+        self.duty = Duty::MustFinish;
         async move {
             self.push(Err(error)).await?;
             self.finish();
@@ -104,10 +113,18 @@ impl<T, E> Sender<T, E> {
         self.items.closed().await;
     }
 
-    /// Returns a second sender, which may be dropped without `finish`.
+    /// Completes the stream for its producer, and for the senders that the producer has dropped.
+    pub(super) fn finish_lent(self) {
+        self.interruption
+            .has_producer_returned
+            .store(true, Ordering::Release);
+        self.finish();
+    }
+
+    /// Returns the sender of a producer, which may be dropped without `finish` until the producer returns.
     pub(super) fn lend(&self) -> Self {
         let mut sender = self.clone();
-        sender.must_finish = false;
+        sender.duty = Duty::Lent;
         sender
     }
 
@@ -125,7 +142,7 @@ impl<T, E> Clone for Sender<T, E> {
         Self {
             items: self.items.clone(),
             interruption: Arc::clone(&self.interruption),
-            must_finish: self.must_finish,
+            duty: self.duty,
         }
     }
 }
@@ -134,8 +151,15 @@ impl<T, E> Drop for Sender<T, E> {
     fn drop(&mut self) {
         let reason = if thread::panicking() {
             "the stream is incomplete: its producer panicked"
-        } else if self.must_finish {
+        } else if self.duty == Duty::MustFinish {
             "the stream is incomplete: its producer stopped without finishing it"
+        } else if self.duty == Duty::Lent
+            && self
+                .interruption
+                .has_producer_returned
+                .load(Ordering::Acquire)
+        {
+            "the stream is incomplete: a sender has outlived its producer, and has not called `finish`"
         } else {
             return;
         };
@@ -150,45 +174,30 @@ impl<T, E> fmt::Debug for Sender<T, E> {
     }
 }
 
-/// Creates a sender and its stream. `error` converts the status of an incomplete stream.
-pub(super) fn channel<T, E>(
+/// Creates a sender and its stream.
+pub(super) fn channel<T, E: From<Status>>(
     capacity: usize,
-    must_finish: bool,
-    error: fn(Status) -> E,
 ) -> (Sender<T, E>, impl Stream<Item = Result<T, E>>) {
     let (items, received) = mpsc::channel(capacity);
     let sender = Sender {
         items,
         interruption: Arc::default(),
-        must_finish,
+        duty: Duty::MustFinish,
     };
     let receiver = Receiver {
         items: received,
         interruption: Some(Arc::clone(&sender.interruption)),
-        error,
     };
     (sender, receiver)
-}
-
-/// Converts a status into an error type without bounds, as `Streaming::channel` has.
-///
-/// No value of an unknown type can be created. The status then unwinds the reader, and the call that
-/// sends the stream catches it.
-pub(super) fn status_or_unwind<E: 'static>(status: Status) -> E {
-    let status: Box<dyn Any + Send> = Box::new(status);
-    *status
-        .downcast()
-        .unwrap_or_else(|status| resume_unwind(status))
 }
 
 struct Receiver<T, E> {
     items: mpsc::Receiver<Result<T, E>>,
     /// `None` after the end was reported.
     interruption: Option<Arc<Interruption>>,
-    error: fn(Status) -> E,
 }
 
-impl<T, E> Stream for Receiver<T, E> {
+impl<T, E: From<Status>> Stream for Receiver<T, E> {
     type Item = Result<T, E>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -212,6 +221,6 @@ impl<T, E> Stream for Receiver<T, E> {
             this.items.close();
             this.interruption = None;
         }
-        polled.map(|item| item.or_else(|| Some(Err((this.error)(Status::unknown(reason?))))))
+        polled.map(|item| item.or_else(|| Some(Err(Status::unknown(reason?).into()))))
     }
 }

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use super::encoding::{Encoding, MIN_COMPRESSED_BYTES, Wish};
+use super::encoding::{CompressionChoice, Encoding, MIN_COMPRESSED_BYTES};
 
 /// Compression of the messages of a call, both of those that arrived and of those that are about to be sent.
 ///
 /// A transport that compresses messages attaches this value to the request. A relay passes the same value on to the next transport. This is
-/// harmless, because the side that receives requests uses `requests.arrived` and `responses.wish`, and the side that sends requests uses
+/// harmless, because the side that receives requests uses `requests.arrived` and `responses.choice`, and the side that sends requests uses
 /// the other two.
 #[derive(Debug, Default)]
 pub(crate) struct Compression {
@@ -61,8 +61,8 @@ impl Compression {
 pub(crate) struct Compressed {
     /// Whether the last message that arrived was compressed.
     arrived: AtomicBool,
-    /// The numeric value of a [`Wish`].
-    wish: AtomicU8,
+    /// The numeric value of a [`CompressionChoice`].
+    choice: AtomicU8,
     /// Position in [`Encoding::ALL`], counted from one.
     encoding: AtomicU8,
     /// Whether the previous sender has exempted a message, perhaps because it contains a secret. A relay
@@ -100,27 +100,35 @@ impl Compressed {
 
     /// Announces that the sender may make a choice for each message.
     pub(crate) fn announce(&self) {
-        let (never, unsaid) = (Wish::Never as u8, Wish::Unsaid as u8);
+        let (never, unsaid) = (
+            CompressionChoice::Never as u8,
+            CompressionChoice::Unsaid as u8,
+        );
         let _ = self
-            .wish
+            .choice
             .compare_exchange(never, unsaid, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Sets the choice for the messages that follow.
-    pub(crate) fn set_wish(&self, compress: bool) {
-        let wish = if compress {
-            Wish::Compressed
+    pub(crate) fn set_choice(&self, compress: bool) {
+        let choice = if compress {
+            CompressionChoice::Compressed
         } else {
-            Wish::Plain
+            CompressionChoice::Plain
         };
-        self.wish.store(wish as u8, Ordering::Relaxed);
+        self.choice.store(choice as u8, Ordering::Relaxed);
     }
 
-    pub(crate) fn wish(&self) -> Wish {
-        const ALL: [Wish; 4] = [Wish::Never, Wish::Unsaid, Wish::Plain, Wish::Compressed];
+    pub(crate) fn choice(&self) -> CompressionChoice {
+        const ALL: [CompressionChoice; 4] = [
+            CompressionChoice::Never,
+            CompressionChoice::Unsaid,
+            CompressionChoice::Plain,
+            CompressionChoice::Compressed,
+        ];
         if self.was_plain.load(Ordering::Relaxed) {
-            return Wish::Plain;
+            return CompressionChoice::Plain;
         }
-        ALL[usize::from(self.wish.load(Ordering::Relaxed))]
+        ALL[usize::from(self.choice.load(Ordering::Relaxed))]
     }
 }

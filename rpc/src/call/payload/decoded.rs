@@ -9,9 +9,11 @@ use tokio::task::coop::poll_proceed;
 
 use super::{Batch, Body, encode::Decode};
 use crate::{
+    call::{Charge, Decoding},
     codec::Codec,
     metadata::Metadata,
-    proto::Unfolded,
+    proto::Recipient,
+    size_limits::SizeLimits,
     status::{Result, Status},
 };
 
@@ -23,11 +25,14 @@ pub(super) const ITEMS_PER_UNIT: usize = 8;
 pub(super) struct Decoded<T> {
     messages: Messages,
     codec: Codec,
-    limit_bytes: usize,
+    sizes: SizeLimits,
     path: &'static str,
     decode: Decode<T>,
-    /// Share of the last item in the memory budget of all messages.
-    unfolded: Unfolded,
+    /// Memory of the last item.
+    decoding: Decoding,
+    /// An empty charge of the caller, if the items are requests.
+    pub(super) payer: Option<Charge>,
+    pub(super) recipient: Recipient,
 }
 
 /// The part of [`Decoded`] that does not depend on the type of the items.
@@ -43,17 +48,19 @@ impl<T> Decoded<T> {
     pub(super) fn new(
         body: Body,
         codec: Codec,
-        limit_bytes: usize,
+        sizes: SizeLimits,
         path: &'static str,
         decode: Decode<T>,
     ) -> Self {
         Self {
             messages: Messages::new(body),
             codec,
-            limit_bytes,
+            sizes,
             path,
             decode,
-            unfolded: Unfolded::default(),
+            decoding: Decoding::default(),
+            payer: None,
+            recipient: Recipient::Caller,
         }
     }
 
@@ -67,6 +74,8 @@ impl<T> Decoded<T> {
         cx: &mut Context<'_>,
         error: fn(Status) -> E,
     ) -> Poll<Option<Result<T, E>>> {
+        // The caller asks for the next item and is therefore done with the last one.
+        drop(mem::take(&mut self.decoding));
         while self.messages.turn_items == 0 || self.messages.batch.is_empty() {
             match ready!(self.messages.poll_fill(cx)) {
                 Some(Ok(())) => {}
@@ -75,18 +84,14 @@ impl<T> Decoded<T> {
             }
         }
         self.messages.turn_items -= 1;
-        // The caller asks for the next item and is therefore done with the last one.
-        drop(mem::take(&mut self.unfolded));
+
         let batch = &mut self.messages.batch;
         let len_bytes = batch.skip_prefix();
-        let item = self.unfolded.track(len_bytes, || {
-            (self.decode)(
-                batch.split_to(len_bytes),
-                self.codec,
-                self.limit_bytes,
-                self.path,
-            )
-        });
+        let payer = || self.payer.as_ref().map(Charge::sibling);
+        let decode = || (self.decode)(batch.split_to(len_bytes), self.codec, self.sizes, self.path);
+        let item = self
+            .decoding
+            .track(len_bytes, payer, || self.recipient.decodes(decode));
         match item {
             Ok(item) => Poll::Ready(Some(Ok(item))),
             Err(status) => {
@@ -151,7 +156,13 @@ mod tests {
     #[tokio::test]
     async fn polling_an_ended_stream_in_a_loop_yields() {
         let decode = Coding::<Bytes>::new::<{ crate::message::MESSAGE }>([None; 2]).decoder();
-        let mut items = Decoded::new(Body::empty(), Codec::Postcard, 10, "/a/B", decode);
+        let mut items = Decoded::new(
+            Body::empty(),
+            Codec::Postcard,
+            SizeLimits::new(),
+            "/a/B",
+            decode,
+        );
         let yields =
             poll_fn(|cx| Poll::Ready((0..10_000).any(|_| items.poll_next(cx, drop).is_pending())));
         assert!(yields.await);

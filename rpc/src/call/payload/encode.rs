@@ -10,7 +10,7 @@ use crate::{
     message::{Encode, Whole},
     metadata::Metadata,
     method::{AnyCoding, MethodDescriptor},
-    proto::encoded_limit_bytes,
+    proto::{MemoryLimit, encoded_limit_bytes},
     status::{Result, Status},
     wire::{put_length, set_length},
 };
@@ -42,8 +42,8 @@ pub(crate) struct Coding<T> {
     errors: [Option<&'static AnyCoding>; 2],
 }
 
-/// Decodes a message. The arguments are the encoded message, its codec, the size limit in bytes, and the path of the method.
-pub(crate) type Decode<T> = fn(Bytes, Codec, usize, &str) -> Result<T>;
+/// Decodes a message. The arguments are the encoded message, its codec, the limits of the call, and the path of the method.
+pub(crate) type Decode<T> = fn(Bytes, Codec, SizeLimits, &str) -> Result<T>;
 
 impl<T: 'static> Coding<T> {
     /// Returns the functions for messages that are sent in this way.
@@ -131,7 +131,7 @@ impl<T: 'static> Coding<T> {
         (self.append)(message, codec, limit_bytes, path, out)
     }
 
-    /// Decodes a message, whose content may have at most `limit_bytes`.
+    /// Decodes a message within `sizes`.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the message exceeds the limit, or the error of the decoder.
@@ -139,10 +139,10 @@ impl<T: 'static> Coding<T> {
         &self,
         bytes: Bytes,
         codec: Codec,
-        limit_bytes: usize,
+        sizes: SizeLimits,
         path: &str,
     ) -> Result<T> {
-        (self.decode)(bytes, codec, limit_bytes, path)
+        (self.decode)(bytes, codec, sizes, path)
     }
 
     /// Returns the function that decodes messages.
@@ -230,11 +230,12 @@ fn append<M: Encode<WAY> + ?Sized, const WAY: u8>(
 fn decode<M: Whole<WAY>, const WAY: u8>(
     bytes: Bytes,
     codec: Codec,
-    limit_bytes: usize,
+    sizes: SizeLimits,
     path: &str,
 ) -> Result<M> {
-    let len_bytes = bytes.len();
+    let (len_bytes, limit_bytes) = (bytes.len(), sizes.message_bytes());
     check_size(len_bytes, limit_bytes, path)?;
+    let _limit = sizes.decoded_bytes().map(MemoryLimit::set);
     let message = M::decode(codec, bytes).map_err(|status| of_method(path, status))?;
     if len_bytes > limit_bytes
         && let Some(content_bytes) = message.content_bytes()
@@ -295,7 +296,8 @@ fn check_long_message<M: Encode<WAY> + ?Sized, const WAY: u8>(
     path: &str,
 ) -> Result<()> {
     if let Some(content_bytes) = message.content_bytes() {
-        return check_content(content_bytes, limit_bytes, path);
+        check_content(content_bytes, limit_bytes, path)?;
+        return check_size(len_bytes, limit_bytes, path);
     }
     check_size(len_bytes, limit_bytes, path)?;
     let other_bytes = message.other_bytes(codec).unwrap_or(len_bytes);
@@ -408,6 +410,7 @@ mod tests {
         limit_bytes: usize,
         passes: bool,
     ) {
+        let sizes = SizeLimits::new().max_message_bytes(limit_bytes);
         for codec in [Codec::Protobuf, Codec::Postcard] {
             let encoded = encode::<_, MESSAGE>(message, codec, limit_bytes, "/a/B");
             let owned = encode_owned::<_, MESSAGE>(message.clone(), codec, limit_bytes, "/a/B");
@@ -417,12 +420,12 @@ mod tests {
             assert_eq!(owned.is_ok(), passes, "{codec:?}: {owned:?}");
             assert_eq!(appended.is_ok(), passes, "{codec:?}: {appended:?}");
             if let Ok(encoded) = encoded {
-                let decoded: M = decode::<_, MESSAGE>(encoded, codec, limit_bytes, "/a/B").unwrap();
+                let decoded: M = decode::<_, MESSAGE>(encoded, codec, sizes, "/a/B").unwrap();
                 assert!(decoded == *message);
             } else {
                 // The same message from a sender with a higher limit is rejected by the receiver.
                 let encoded = encode::<_, MESSAGE>(message, codec, usize::MAX, "/a/B").unwrap();
-                let status = decode::<M, MESSAGE>(encoded, codec, limit_bytes, "/a/B").unwrap_err();
+                let status = decode::<M, MESSAGE>(encoded, codec, sizes, "/a/B").unwrap_err();
                 assert_eq!(status.code(), Code::ResourceExhausted);
             }
         }

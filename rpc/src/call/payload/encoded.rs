@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures_core::Stream;
 use tokio::task::coop::poll_proceed;
 
-use super::{Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
+use super::{Amount, Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
 use crate::{
     call::error::CallError,
     codec::Codec,
@@ -83,8 +83,20 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         self
     }
 
+    #[inline]
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Option<Result<Batch>>> {
+        match amount {
+            Amount::One => self.poll_message(cx).map_ok(Batch::one),
+            Amount::Ready => self.poll_batch(cx),
+        }
+    }
+
     /// Polls for the next message. Takes an item from the stream only when it is called.
-    pub(crate) fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
         if let Some(next) = self.next.take() {
             return Poll::Ready(next);
         }
@@ -103,7 +115,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
     ///
     /// # Panics
     /// Panics if the stream or an encoder panics. [`fail`](Self::fail) then preserves the messages that were complete.
-    pub(crate) fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
+    fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
         if let Some(next) = self.next.take() {
             return Poll::Ready(next.map(|message| message.map(Batch::one)));
         }

@@ -4,7 +4,7 @@ use crate::status::{Result, Status};
 
 /// Choice of the sender for the next message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum CompressionChoice {
     /// The sender cannot make a choice, so that the transport may take messages in batches.
     Never,
     /// The sender has not made a choice yet; the transport decides.
@@ -67,13 +67,15 @@ impl Encoding {
     /// Compresses a message, unless the sender's choice or the gain speaks against it.
     pub(crate) fn compress_as(
         self,
-        wish: Wish,
+        choice: CompressionChoice,
         message: &[u8],
         limit_bytes: usize,
     ) -> Result<Option<Vec<u8>>> {
-        let max_bytes = match wish {
-            Wish::Compressed => limit_bytes,
-            Wish::Never | Wish::Unsaid if message.len() >= MIN_COMPRESSED_BYTES => {
+        let max_bytes = match choice {
+            CompressionChoice::Compressed => limit_bytes,
+            CompressionChoice::Never | CompressionChoice::Unsaid
+                if message.len() >= MIN_COMPRESSED_BYTES =>
+            {
                 message.len() - 1
             }
             _ => return Ok(None),
@@ -81,22 +83,32 @@ impl Encoding {
         Ok(Some(self.compress(message)?).filter(|it| it.len() <= max_bytes))
     }
 
-    /// Decompresses a message to at most `limit_bytes` bytes.
+    /// Decompresses a message to at most `limit_bytes` bytes. `reserve` receives each capacity of the output before it is allocated.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the decompressed message exceeds the limit; decompression stops there. Returns `INTERNAL` if the
-    /// message is malformed.
+    /// message is malformed, and the error of `reserve`.
     pub(crate) fn decompress(
         self,
         message: &[u8],
         limit_bytes: usize,
         path: &str,
+        mut reserve: impl FnMut(usize) -> Result<()>,
     ) -> Result<Vec<u8>> {
-        let whole =
-            codecs::decompress(self, message, limit_bytes).map_err(|error: std::io::Error| {
+        let mut refusal = None;
+        let mut reserve = |bytes| {
+            refusal = reserve(bytes).err();
+            refusal.is_none()
+        };
+        let whole = codecs::decompress(self, message, limit_bytes, &mut reserve);
+        let mut whole = whole.map_err(|error: std::io::Error| {
+            refusal.unwrap_or_else(|| {
                 Status::internal(format!("{path}: a message is not {}: {error}", self.name()))
                     .with_source(error)
-            })?;
+            })
+        })?;
+        // Only the length is charged from now on.
+        whole.shrink_to_fit();
         if whole.len() > limit_bytes {
             return Err(Status::resource_exhausted(format!(
                 "{path}: a message of {} compressed bytes is over the limit of {limit_bytes} bytes when it is decompressed (`max_message_bytes`)",
@@ -155,7 +167,7 @@ mod codecs {
     };
 
     use super::Encoding;
-    use crate::call::payload::inflate::Inflater;
+    use crate::call::payload::inflate::{Inflater, Output};
 
     /// Base-2 logarithm of the maximum window size of a `zstd` message. 8 MiB is the size that [RFC
     /// 8878](https://www.rfc-editor.org/rfc/rfc8878#section-3.1.1.1.2) recommends every decoder to support.
@@ -182,19 +194,27 @@ mod codecs {
         encoding: Encoding,
         message: &[u8],
         limit_bytes: usize,
+        reserve: &mut dyn FnMut(usize) -> bool,
     ) -> Result<Vec<u8>> {
-        let most = limit_bytes.saturating_add(1);
+        let mut output = Output::new(limit_bytes.saturating_add(1), reserve);
         match encoding {
             // Some senders set the flag of an empty message without running their encoder.
             _ if message.is_empty() => Ok(Vec::new()),
-            Encoding::Gzip => Inflater::new(message, most).gzip(),
-            Encoding::Deflate => Inflater::new(message, most).zlib(),
+            Encoding::Gzip => Inflater::new(message, output).gzip(),
+            Encoding::Deflate => Inflater::new(message, output).zlib(),
             Encoding::Zstd => {
-                let mut whole = Vec::new();
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(message)?;
                 decoder.window_log_max(MAX_WINDOW_LOG)?;
-                decoder.take(most as u64).read_to_end(&mut whole)?;
-                Ok(whole)
+                let mut len = 0;
+                while len < output.max_bytes {
+                    output.make_room(len)?;
+                    match decoder.read(&mut output.bytes[len..])? {
+                        0 => break,
+                        read => len += read,
+                    }
+                }
+                output.bytes.truncate(len);
+                Ok(output.bytes)
             }
         }
     }
@@ -210,7 +230,12 @@ mod codecs {
         match encoding {}
     }
 
-    pub(crate) const fn decompress(encoding: Encoding, _: &[u8], _: usize) -> Result<Vec<u8>> {
+    pub(crate) const fn decompress(
+        encoding: Encoding,
+        _: &[u8],
+        _: usize,
+        _: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<Vec<u8>> {
         match encoding {}
     }
 }
@@ -227,20 +252,26 @@ mod tests {
             for message in [vec![], vec![1, 2, 3], vec![7; 100_000]] {
                 let compressed = encoding.compress(&message).unwrap();
                 let back = encoding
-                    .decompress(&compressed, message.len(), "/a/B")
+                    .decompress(&compressed, message.len(), "/a/B", |_| Ok(()))
                     .unwrap();
                 assert_eq!(back, message);
                 if let Some(limit) = message.len().checked_sub(1) {
-                    let status = encoding.decompress(&compressed, limit, "/a/B").unwrap_err();
+                    let status = encoding
+                        .decompress(&compressed, limit, "/a/B", |_| Ok(()))
+                        .unwrap_err();
                     assert_eq!(status.code(), Code::ResourceExhausted);
                 }
                 if !compressed.is_empty() {
                     let cut = &compressed[..compressed.len() - 1];
-                    let status = encoding.decompress(cut, 1 << 20, "/a/B").unwrap_err();
+                    let status = encoding
+                        .decompress(cut, 1 << 20, "/a/B", |_| Ok(()))
+                        .unwrap_err();
                     assert_eq!(status.code(), Code::Internal, "{}", encoding.name());
                 }
             }
-            let status = encoding.decompress(b"nonsense", 100, "/a/B").unwrap_err();
+            let status = encoding
+                .decompress(b"nonsense", 100, "/a/B", |_| Ok(()))
+                .unwrap_err();
             assert_eq!(status.code(), Code::Internal);
         }
     }
@@ -250,8 +281,27 @@ mod tests {
         for encoding in Encoding::ALL {
             let bomb = encoding.compress(&vec![0; 64 << 20]).unwrap();
             assert!(bomb.len() < 1 << 20);
-            let status = encoding.decompress(&bomb, 1 << 20, "/a/B").unwrap_err();
+            let status = encoding
+                .decompress(&bomb, 1 << 20, "/a/B", |_| Ok(()))
+                .unwrap_err();
             assert_eq!(status.code(), Code::ResourceExhausted);
+        }
+    }
+
+    #[test]
+    fn the_output_is_reserved_before_it_is_allocated() {
+        for encoding in Encoding::ALL {
+            let bomb = encoding.compress(&vec![0; 8 << 20]).unwrap();
+            let reserve = |bytes| match bytes {
+                ..=1_000_000 => Ok(()),
+                _ => Err(Status::resource_exhausted("no room")),
+            };
+            let allocated = allocation_counter::measure(|| {
+                let status = encoding.decompress(&bomb, 10 << 20, "/a/B", reserve);
+                assert_eq!(status.unwrap_err().message(), "no room");
+            });
+            // A buffer that grows may exist twice for a moment.
+            assert!(allocated.bytes_max < 2 * 1_000_000, "{allocated:?}");
         }
     }
 
@@ -260,19 +310,30 @@ mod tests {
         let member = |data: &[u8]| Encoding::Gzip.compress(data).unwrap();
         let joined = |members: &[Vec<u8>]| members.concat();
         let two = joined(&[member(b"one "), member(b""), member(b"two")]);
-        let back = Encoding::Gzip.decompress(&two, 7, "/a/B").unwrap();
+        let back = Encoding::Gzip
+            .decompress(&two, 7, "/a/B", |_| Ok(()))
+            .unwrap();
         assert_eq!(back, b"one two");
-        let status = Encoding::Gzip.decompress(&two, 6, "/a/B").unwrap_err();
+        let status = Encoding::Gzip
+            .decompress(&two, 6, "/a/B", |_| Ok(()))
+            .unwrap_err();
         assert_eq!(status.code(), Code::ResourceExhausted);
         // Data after the last member is not accepted as padding.
-        let status = Encoding::Gzip.decompress(&joined(&[member(b"a"), vec![0; 20]]), 9, "/a/B");
+        let status =
+            Encoding::Gzip.decompress(&joined(&[member(b"a"), vec![0; 20]]), 9, "/a/B", |_| Ok(()));
         assert_eq!(status.unwrap_err().code(), Code::Internal);
         let bomb = member(b"").repeat(257);
-        let status = Encoding::Gzip.decompress(&bomb, 9, "/a/B").unwrap_err();
+        let status = Encoding::Gzip
+            .decompress(&bomb, 9, "/a/B", |_| Ok(()))
+            .unwrap_err();
         assert_eq!(status.code(), Code::Internal);
         assert!(status.message().contains("256 members"), "{status}");
         let most = member(b"").repeat(256);
-        assert!(Encoding::Gzip.decompress(&most, 9, "/a/B").is_ok());
+        assert!(
+            Encoding::Gzip
+                .decompress(&most, 9, "/a/B", |_| Ok(()))
+                .is_ok()
+        );
     }
 
     #[test]
@@ -288,9 +349,14 @@ mod tests {
     #[test]
     fn a_message_may_be_empty_but_has_nothing_after_its_end() {
         for encoding in Encoding::ALL {
-            assert_eq!(encoding.decompress(b"", 9, "/a/B").unwrap(), b"");
+            assert_eq!(
+                encoding.decompress(b"", 9, "/a/B", |_| Ok(())).unwrap(),
+                b""
+            );
             let longer = [encoding.compress(b"a").unwrap(), b"the rest".into()].concat();
-            encoding.decompress(&longer, 9, "/a/B").unwrap_err();
+            encoding
+                .decompress(&longer, 9, "/a/B", |_| Ok(()))
+                .unwrap_err();
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A block of deflate can have 10 bits, but its tables take as much time as thousands of bytes of data. flate2 does not report blocks, so
 //! this module drives the decoder below flate2, and counts them.
 
-use std::io::{Error, Result};
+use std::io::{Error, ErrorKind, Result};
 
 use flate2::{Crc, bufread::GzDecoder};
 use miniz_oxide::inflate::{
@@ -17,23 +17,57 @@ use miniz_oxide::inflate::{
     },
 };
 
+/// A decompressed message, whose memory is reserved before it is allocated.
+pub(super) struct Output<'a> {
+    pub(super) bytes: Vec<u8>,
+    /// Decompression stops without an error after this many bytes.
+    pub(super) max_bytes: usize,
+    reserve: &'a mut dyn FnMut(usize) -> bool,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(max_bytes: usize, reserve: &'a mut dyn FnMut(usize) -> bool) -> Self {
+        Self {
+            bytes: Vec::new(),
+            max_bytes,
+            reserve,
+        }
+    }
+
+    /// Makes sure that initialized bytes follow the first `len`, which is less than the maximum.
+    pub(super) fn make_room(&mut self, len: usize) -> Result<()> {
+        if len < self.bytes.len() {
+            return Ok(());
+        }
+        let room = len
+            .clamp(MIN_ROOM_BYTES, MAX_ROOM_BYTES)
+            .min(self.max_bytes - len);
+        if len + room > self.bytes.capacity() {
+            let capacity = (len + len / 2).clamp(len + room, self.max_bytes);
+            if !(self.reserve)(capacity) {
+                return Err(ErrorKind::OutOfMemory.into());
+            }
+            self.bytes.reserve_exact(capacity - len);
+        }
+        self.bytes.extend_from_slice(&[0; MAX_ROOM_BYTES][..room]);
+        Ok(())
+    }
+}
+
 /// Decompresses one message.
 pub(super) struct Inflater<'a> {
     rest: &'a [u8],
     message_bytes: usize,
-    output: Vec<u8>,
-    max_bytes: usize,
+    output: Output<'a>,
     blocks: usize,
 }
 
 impl<'a> Inflater<'a> {
-    /// Creates a decoder that stops without an error after `max_bytes` bytes of output.
-    pub(super) const fn new(message: &'a [u8], max_bytes: usize) -> Self {
+    pub(super) const fn new(message: &'a [u8], output: Output<'a>) -> Self {
         Self {
             rest: message,
             message_bytes: message.len(),
-            output: Vec::new(),
-            max_bytes,
+            output,
             blocks: 0,
         }
     }
@@ -46,12 +80,12 @@ impl<'a> Inflater<'a> {
             }
             let mut crc = Crc::new();
             crc.update(self.stream(0)?);
-            if self.output.len() == self.max_bytes {
-                return Ok(self.output);
+            if self.output.bytes.len() == self.output.max_bytes {
+                return Ok(self.output.bytes);
             }
             let trailer = [crc.sum(), crc.amount()].map(u32::to_le_bytes);
             match self.rest.strip_prefix(trailer.as_flattened()) {
-                Some([]) => return Ok(self.output),
+                Some([]) => return Ok(self.output.bytes),
                 Some(rest) => self.rest = rest,
                 None => return Err(Error::other("its checksum is wrong or missing")),
             }
@@ -63,28 +97,23 @@ impl<'a> Inflater<'a> {
 
     pub(super) fn zlib(mut self) -> Result<Vec<u8>> {
         self.stream(TINFL_FLAG_PARSE_ZLIB_HEADER)?;
-        if !self.rest.is_empty() && self.output.len() < self.max_bytes {
+        if !self.rest.is_empty() && self.output.bytes.len() < self.output.max_bytes {
             return Err(Error::other("data follows its end"));
         }
-        Ok(self.output)
+        Ok(self.output.bytes)
     }
 
     /// Reads a stream of blocks, and returns the output that it has added.
     fn stream(&mut self, flags: u32) -> Result<&[u8]> {
         let flags =
             flags | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY | TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
-        let (mut decoder, start, mut len) = (DecompressorOxide::new(), self.output.len(), 0);
-        while start + len < self.max_bytes {
-            if start + len == self.output.len() {
-                let room = len
-                    .clamp(MIN_ROOM_BYTES, MAX_ROOM_BYTES)
-                    .min(self.max_bytes - start - len);
-                self.output.extend_from_slice(&[0; MAX_ROOM_BYTES][..room]);
-            }
+        let (mut decoder, start, mut len) = (DecompressorOxide::new(), self.output.bytes.len(), 0);
+        while start + len < self.output.max_bytes {
+            self.output.make_room(start + len)?;
             let (status, read, written) = decompress(
                 &mut decoder,
                 self.rest,
-                &mut self.output[start..],
+                &mut self.output.bytes[start..],
                 len,
                 flags,
             );
@@ -97,8 +126,8 @@ impl<'a> Inflater<'a> {
                 _ => return Err(Error::other("it is corrupt or incomplete")),
             }
         }
-        self.output.truncate(start + len);
-        Ok(&self.output[start..])
+        self.output.bytes.truncate(start + len);
+        Ok(&self.output.bytes[start..])
     }
 
     fn count_block(&mut self, output_bytes: usize) -> Result<()> {
@@ -147,11 +176,19 @@ mod tests {
         let blocks = |count: usize| [b"\x02\x08\x20\x80\0".repeat(count / 4), vec![3, 0]].concat();
         let gzip = |count| [&b"\x1f\x8b\x08\0\0\0\0\0\0\0"[..], &blocks(count), &[0; 8]].concat();
         let zlib = |count| [&b"\x78\x01"[..], &blocks(count), &[0, 0, 0, 1]].concat();
-        Inflater::new(&gzip(MIN_FREE_BLOCKS), 9).gzip().unwrap();
-        Inflater::new(&zlib(MIN_FREE_BLOCKS), 9).zlib().unwrap();
+        Inflater::new(&gzip(MIN_FREE_BLOCKS), Output::new(9, &mut |_| true))
+            .gzip()
+            .unwrap();
+        Inflater::new(&zlib(MIN_FREE_BLOCKS), Output::new(9, &mut |_| true))
+            .zlib()
+            .unwrap();
         for result in [
-            Inflater::new(&[1, 2].map(|it| gzip(it * MIN_FREE_BLOCKS)).concat(), 9).gzip(),
-            Inflater::new(&zlib(2 * MIN_FREE_BLOCKS), 9).zlib(),
+            Inflater::new(
+                &[1, 2].map(|it| gzip(it * MIN_FREE_BLOCKS)).concat(),
+                Output::new(9, &mut |_| true),
+            )
+            .gzip(),
+            Inflater::new(&zlib(2 * MIN_FREE_BLOCKS), Output::new(9, &mut |_| true)).zlib(),
         ] {
             assert!(result.unwrap_err().to_string().contains("tiny blocks"));
         }
@@ -166,9 +203,18 @@ mod tests {
             encoder.flush().unwrap();
         }
         let mut message = encoder.finish().unwrap();
-        assert!(Inflater::new(&message, 1 << 20).gzip().unwrap() == data);
+        assert!(
+            Inflater::new(&message, Output::new(1 << 20, &mut |_| true))
+                .gzip()
+                .unwrap()
+                == data
+        );
         let checksum = message.len() - 8;
         message[checksum] ^= 1;
-        assert!(Inflater::new(&message, 1 << 20).gzip().is_err());
+        assert!(
+            Inflater::new(&message, Output::new(1 << 20, &mut |_| true))
+                .gzip()
+                .is_err()
+        );
     }
 }

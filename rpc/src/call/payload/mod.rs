@@ -16,14 +16,14 @@ mod peeked;
 mod resume;
 mod streaming;
 
-pub use batch::Batch;
-pub use body::{Body, BodyStream};
+pub use batch::{Amount, Batch};
+pub use body::{Body, BodyStream, Part};
 pub use channel::Sender;
 pub(crate) use compression::{Compressed, Compression};
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata, encode};
 pub(crate) use encoded::Encoded;
-pub use encoding::Encoding;
 #[cfg(feature = "grpc")]
-pub(crate) use encoding::Wish;
+pub(crate) use encoding::CompressionChoice;
+pub use encoding::Encoding;
 pub use streaming::Streaming;

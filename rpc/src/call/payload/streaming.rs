@@ -12,14 +12,17 @@ use sync_wrapper::SyncWrapper;
 
 use super::{
     Body,
-    channel::{Sender, channel, status_or_unwind},
+    channel::{Sender, channel},
     decoded::Decoded,
     encode::Coding,
 };
 use crate::{
+    call::Charge,
     codec::Codec,
     metadata::Metadata,
     platform::spawn,
+    proto::Recipient,
+    size_limits::SizeLimits,
     status::{Result, Status},
 };
 
@@ -81,23 +84,6 @@ impl<T: Send + 'static, E: Send + 'static> Streaming<T, E> {
     pub fn empty() -> Self {
         Self::from_iter(std::iter::empty())
     }
-
-    /// Creates a stream that another task feeds through the returned [`Sender`]. Prefer [`spawn`](Self::spawn) or
-    /// [`strict_channel`](Self::strict_channel).
-    ///
-    /// At most `capacity` items are buffered.
-    ///
-    /// Dropping the sender completes the stream, also if its task was aborted or has returned early.
-    /// `spawn` and `strict_channel` report these cases. A sender that is dropped by a panic ends the stream with `UNKNOWN`.
-    ///
-    /// # Panics
-    /// Panics if `capacity` is zero. If `E` is not [`Status`] and the stream is read directly instead
-    /// of being sent in a call, a panic of the producer continues in the reader.
-    #[must_use]
-    pub fn channel(capacity: usize) -> (Sender<T, E>, Self) {
-        let (sender, stream) = channel(capacity, false, status_or_unwind);
-        (sender, Self::new(stream))
-    }
 }
 
 impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
@@ -134,7 +120,7 @@ impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
                 () = sender.closed() => return,
             };
             match result {
-                Ok(()) => sender.finish(),
+                Ok(()) => sender.finish_lent(),
                 Err(error) => drop(sender.fail(error).await),
             }
         });
@@ -151,7 +137,7 @@ impl<T: Send + 'static, E: From<Status> + Send + 'static> Streaming<T, E> {
     /// Panics if `capacity` is zero.
     #[must_use]
     pub fn strict_channel(capacity: usize) -> (Sender<T, E>, Self) {
-        let (sender, stream) = channel(capacity, true, E::from);
+        let (sender, stream) = channel(capacity);
         (sender, Self::new(stream))
     }
 }
@@ -228,7 +214,7 @@ impl<T, E> Streaming<T, E> {
     pub(crate) fn from_body(
         body: Body,
         codec: Codec,
-        limit_bytes: usize,
+        sizes: SizeLimits,
         path: &'static str,
         coding: &Coding<T>,
     ) -> Self
@@ -236,8 +222,16 @@ impl<T, E> Streaming<T, E> {
         T: 'static,
         E: From<Status> + 'static,
     {
-        let items = Decoded::new(body, codec, limit_bytes, path, coding.decoder());
+        let items = Decoded::new(body, codec, sizes, path, coding.decoder());
         Self::of(Source::Wire(items, coding.error()))
+    }
+
+    /// Decodes the items as requests, and charges them to the caller of a server.
+    pub(crate) fn of_requests(mut self, payer: Option<Charge>, recipient: Recipient) -> Self {
+        if let Source::Wire(items, _) = self.source.get_mut() {
+            (items.payer, items.recipient) = (payer, recipient);
+        }
+        self
     }
 }
 

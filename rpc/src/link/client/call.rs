@@ -18,15 +18,17 @@ use super::{
     ids::Ids,
     lane::Lane,
     permit::{Permit, limit_status},
-    state::{LaneOutbox, State},
+    state::State,
     stream,
 };
+use crate::oneway::{Delivery, Turn};
+
 use crate::{
     agreement::{Claim, Claimed},
-    call::{Body, Codec, Delivery, Origin, Request, Response, Turn, Unsent},
+    call::{Body, Codec, Origin, Request, Reroute, Response},
     connection::ChannelState,
     connection::Destination,
-    dispatch::{BoxFuture, Dispatch},
+    dispatch::{BoxFuture, Dispatch, Terminal},
     link::{
         compression,
         io::{CloseCode, Link},
@@ -57,6 +59,13 @@ impl<L: Link> Dispatch for Connection<L> {
         .inspect_err(refused)
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<L: Link> Terminal for Connection<L> {
     fn destination(&self) -> Option<Destination> {
         Some(self.state().lifecycle.destination.clone())
     }
@@ -151,8 +160,6 @@ impl<L: Link> Future for Call<'_, L> {
                 }
                 Phase::OnLane(call, codec) => {
                     let (answer, codec) = (ready!(call.poll_answer(cx)), *codec);
-                    let cancel = matches!(answer, Answer::Stream(..))
-                        .then(|| CancelOnDrop::<L>(Arc::clone(&call.lane.outbox), call.id));
                     this.phase = Phase::Ready;
                     let permit = this.permit.take();
                     return Poll::Ready(match (answer, codec) {
@@ -169,7 +176,13 @@ impl<L: Link> Future for Call<'_, L> {
                             reader.sizes = this.sizes;
                             let permit = permit.map(Permit::into_owned);
                             let connection = this.connection.clone();
-                            stream::response(connection, reader, &head, codec, (cancel, permit))
+                            let response =
+                                stream::response(connection, reader, &head, codec, permit);
+                            if ResponseHead::announces_failure(&head) {
+                                this.phase = Phase::OnStream(Box::pin(stream::failure(response)));
+                                continue;
+                            }
+                            response
                         }
                         (Answer::Failed(status), _) => Err(status),
                     });
@@ -188,10 +201,7 @@ impl<'a, L: Link> Call<'a, L> {
     /// Sends the request, or changes to the phase that the call must wait in first.
     fn send(&mut self, cx: &mut Context<'_>) -> Result<()> {
         let state = self.connection.state();
-        if let Some(request) = self.request.take_if(|it| Delivery::is_unclaimed(it)) {
-            self.phase = Phase::OnStream(carry(self.connection.clone(), request));
-            return Ok(());
-        }
+
         if let Some(turn) = self
             .request
             .as_ref()
@@ -227,7 +237,7 @@ impl<'a, L: Link> Call<'a, L> {
             check(request.sizes)?;
             // More metadata than the server has announced would close the connection.
             let Some(of_server) = state.server_sizes.get() else {
-                self.phase = blocked(&request.attempt.unsent, async {
+                self.phase = blocked(&request.attempt.reroute, async {
                     state.wait_for_sizes().await;
                     Ok(None)
                 });
@@ -239,7 +249,7 @@ impl<'a, L: Link> Call<'a, L> {
             && let Some(method) = request.method.descriptor()
         {
             let Some(services) = state.services() else {
-                self.phase = blocked(&request.attempt.unsent, async {
+                self.phase = blocked(&request.attempt.reroute, async {
                     state.wait_for_hello().await.map(|()| None)
                 });
                 return Ok(());
@@ -260,7 +270,7 @@ impl<'a, L: Link> Call<'a, L> {
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
                 let is_nested = request.attempt.origin == Origin::Handler;
-                self.phase = blocked(&request.attempt.unsent, async move {
+                self.phase = blocked(&request.attempt.reroute, async move {
                     let permit =
                         before(deadline, Permit::acquire(state, may_use_reserve, is_nested)).await;
                     permit
@@ -332,7 +342,7 @@ impl<'a, L: Link> Call<'a, L> {
                 self.request = None;
             }
             Err(NotQueued::Full) => {
-                self.phase = blocked(&request.attempt.unsent, async move {
+                self.phase = blocked(&request.attempt.reroute, async move {
                     lane.outbox.room().await;
                     Ok(None)
                 });
@@ -342,16 +352,6 @@ impl<'a, L: Link> Call<'a, L> {
         }
         Ok(())
     }
-}
-
-/// Makes a one-way call that no pool carries. The permits of the connection limit such calls.
-#[cold]
-fn carry<L: Link>(
-    connection: Connection<L>,
-    request: Request,
-) -> BoxFuture<'static, Result<Response>> {
-    let call = |request| async move { connection.dispatch(request).await };
-    Box::pin(Delivery::carry(request, call))
 }
 
 #[cold]
@@ -374,7 +374,7 @@ fn compressed<L: Link>(
         if state.server_sizes.get().is_none() {
             request
                 .attempt
-                .unsent
+                .reroute
                 .clone()
                 .wait(state.wait_for_sizes().map(Ok))
                 .await?;
@@ -430,15 +430,6 @@ impl<L: Link> Drop for LaneCall<'_, L> {
     }
 }
 
-/// Cancels a call whose response has its own stream. Commit `aaa05ce` notices a stopped stream only when it writes the next message.
-struct CancelOnDrop<L: Link>(Arc<LaneOutbox<L>>, RequestId);
-
-impl<L: Link> Drop for CancelOnDrop<L> {
-    fn drop(&mut self) {
-        cancel(&self.0, self.1);
-    }
-}
-
 fn cancel<T>(outbox: &Outbox<T>, id: RequestId) {
     outbox.put(Wake::Now, |out| {
         put_frame(out, FrameType::Error, None, false, id, |_| {})
@@ -447,10 +438,10 @@ fn cancel<T>(outbox: &Outbox<T>, id: RequestId) {
 
 /// Returns the phase of a call that waits for `until`, unless its request is taken back.
 fn blocked<'a, L: Link>(
-    unsent: &Unsent,
+    reroute: &Reroute,
     until: impl Future<Output = Result<Option<Permit<'a, L>>>> + Send + 'a,
 ) -> Phase<'a, L> {
-    Phase::Blocked(Box::pin(unsent.clone().wait(until)))
+    Phase::Blocked(Box::pin(reroute.clone().wait(until)))
 }
 
 /// Returns the output of `future`, or `None` if the future is not ready when it is polled after the deadline.

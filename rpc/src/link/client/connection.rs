@@ -12,15 +12,17 @@ use super::{
     monitor,
     state::{ReadingTask, State},
 };
+use crate::oneway::Delivery;
+use crate::wire::Hello;
 use crate::{
-    call::{Delivery, GRACE, Request},
+    call::{GRACE, Request},
     connection::{Lifecycle, Phase},
-    link::services::Greeting,
     link::{
         io::{CloseCode, Link},
         limits::DEFAULT_MAX_CALLS,
-        server::CallCount,
+        server::ServedPeer,
         services::Services,
+        ticket::Credential,
     },
     method::Priority,
     platform::{Instant, spawn},
@@ -87,20 +89,33 @@ impl<L: Link> Drop for Handle<L> {
     allow(dead_code, reason = "only iroh has both directions")
 )]
 impl<L: Link> Connection<L> {
-    /// Starts to use a connection on which this side also serves the calls that `served` counts.
+    /// Starts to use a connection on which this side presents the secret of its ticket.
+    pub(crate) fn presenting(
+        link: L,
+        config: LivenessConfig,
+        credential: Option<Box<Credential<L>>>,
+    ) -> Self {
+        let mut state = State::new(link, config, None);
+        state.credential = credential;
+        Self::start(state, OnDrop::Close)
+    }
+
+    /// Starts to use a connection on which this side also serves the peer.
     pub(crate) fn offering(
         link: L,
         config: LivenessConfig,
         offer: (u32, Services),
-        served: Arc<CallCount>,
+        served: Arc<ServedPeer>,
         drain: Offering,
+        credential: Option<Box<Credential<L>>>,
     ) -> Self {
-        let state = State::new(link, config, Some(Duplex::new(Some(offer), served)));
+        let mut state = State::new(link, config, Some(Duplex::new(Some(offer), served)));
+        state.credential = credential;
         Self::start(state, OnDrop::Drain(drain))
     }
 
     /// Starts to call the client of an accepted connection, which has sent `hello`.
-    pub(crate) fn to_client(link: L, hello: Greeting, served: Arc<CallCount>) -> Self {
+    pub(crate) fn to_client(link: L, hello: Hello, served: Arc<ServedPeer>) -> Self {
         let state = State::new(
             link,
             LivenessConfig::default(),

@@ -17,8 +17,8 @@ use std::{
 };
 
 use crate::{
-    admission::Places,
-    link::{io::Link, server::CallCount, services::Services, silence::while_heard},
+    admission::CallLimiter,
+    link::{io::Link, server::ServedPeer, services::Services, silence::while_heard},
 };
 
 /// State of a connection with calls in both directions.
@@ -26,18 +26,18 @@ pub(super) struct Duplex {
     /// Limit on calls and services for the hello. `None` on the side that has accepted the connection.
     pub(super) offer: Option<(u32, Services)>,
     /// Calls of the peer that this side handles.
-    pub(super) served: Arc<CallCount>,
-    pub(super) nested: Places,
+    pub(super) served: Arc<ServedPeer>,
+    pub(super) nested: CallLimiter,
     /// Number of waiting calls that have received a common place, and a nested place.
     pub(super) grants: [AtomicU64; 2],
 }
 
 impl Duplex {
-    pub(super) fn new(offer: Option<(u32, Services)>, served: Arc<CallCount>) -> Box<Self> {
+    pub(super) fn new(offer: Option<(u32, Services)>, served: Arc<ServedPeer>) -> Box<Self> {
         Box::new(Self {
             offer,
             served,
-            nested: Places::new(NESTED_CALLS),
+            nested: CallLimiter::new(NESTED_CALLS),
             grants: Default::default(),
         })
     }
@@ -53,7 +53,10 @@ impl Duplex {
             let acknowledged = link.acknowledged();
             ping();
             while_heard(link, STALL_TIMEOUT / 2, pending::<()>()).await;
-            if grants() == before && link.acknowledged() != acknowledged && !self.served.is_idle() {
+            if grants() == before
+                && link.acknowledged() != acknowledged
+                && !self.served.caller.is_idle()
+            {
                 return;
             }
         }

@@ -10,13 +10,13 @@ use bytes::Bytes;
 
 use super::{
     calls::{Answer, Calls, fail_all},
-    patience::Patience,
     state::{LaneOutbox, ReadingTask, State},
+    yielding::Yielding,
 };
 use crate::call::encoding::{Encoding, listed};
+use crate::size_limits::SizeLimits;
 use crate::{
     call::Codec,
-    link::services::Greeting,
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         lane::{Frames, LaneEnd, Outbox, Pump, SharedPump},
@@ -89,7 +89,15 @@ pub(super) async fn run<L: Link>(
         outbox: &lane.outbox,
         is_armed: true,
     };
-    let end = match state.link.open_bi().await {
+    let opened = match state
+        .credential
+        .as_ref()
+        .and_then(|credential| credential.take_first_stream())
+    {
+        Some(first) => Ok(first),
+        None => state.link.open_bi().await,
+    };
+    let end = match opened {
         Err(broken) => LaneEnd::Failed(ReadError::Broken(broken)),
         Ok((mut send, recv)) => {
             set_priority(&mut send, priority);
@@ -100,7 +108,7 @@ pub(super) async fn run<L: Link>(
                 arrived: Vec::new(),
                 wake: Vec::new(),
                 caller: None,
-                patience: Patience::default(),
+                yielding: Yielding::default(),
                 priority,
             };
             let pump = Pump::new(send, reader, Arc::clone(&lane.outbox), responses);
@@ -174,7 +182,7 @@ pub(super) struct Responses<L: Link> {
     wake: Vec<Waker>,
     /// Call whose caller runs the pump at this moment. Its response does not wake the caller.
     caller: Option<RequestId>,
-    patience: Patience,
+    yielding: Yielding,
     priority: Priority,
 }
 
@@ -209,11 +217,15 @@ impl<L: Link> Frames for Responses<L> {
             FrameType::Pong => {
                 self.state.liveness.on_pong(header.id);
                 if !payload.is_empty() {
-                    self.state.on_hello(Greeting::decode(payload)?);
+                    let hello = Hello::decode(payload)?;
+                    let encodings = || listed(&hello.encodings, Encoding::ALL).collect();
+                    self.state.server_encodings.get_or_init(encodings);
+                    let max_metadata_bytes = hello.max_metadata_bytes;
+                    self.state.on_hello(hello);
                     self.state
-                        .server_encodings
-                        .get_or_init(|| listed(Hello::encodings(payload), Encoding::ALL).collect());
-                    self.state.on_sizes(Hello::limits(payload));
+                        .on_sizes(max_metadata_bytes.map_or(SizeLimits::new(), |max| {
+                            SizeLimits::new().max_metadata_bytes(max)
+                        }));
                 }
             }
             _ => return Err(WireError::Unexpected("frame type from a server on a lane").into()),
@@ -236,7 +248,7 @@ impl<L: Link> Frames for Responses<L> {
 
     fn expects_frames(&mut self, turns: usize) -> bool {
         let has_woken = |keep| self.outbox.calls(|calls| calls.has_woken(keep));
-        self.priority != Priority::Critical && self.patience.waits(turns, has_woken)
+        self.priority != Priority::Critical && self.yielding.waits(turns, has_woken)
     }
 
     fn is_done(&self) -> bool {

@@ -103,7 +103,16 @@ impl<L: Link> Lanes<L> {
         let lane = Arc::new(Lane::new(&self.state));
         // The hello must be the first frame, so it is queued before other threads can see the lane.
         lane.outbox.put(Wake::Now, |out| {
-            put_client_hello(priority, self.state.offer(), is_withdrawal, out)
+            put_client_hello(
+                priority,
+                self.state.offer(),
+                is_withdrawal,
+                self.state
+                    .credential
+                    .as_ref()
+                    .map(|credential| credential.secret),
+                out,
+            )
         });
         self.runtime.spawn(lane::run(
             Arc::clone(&self.state),

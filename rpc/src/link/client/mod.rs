@@ -11,11 +11,11 @@ mod lane;
 mod lanes;
 mod liveness;
 mod monitor;
-mod patience;
 mod permit;
 mod reserve;
 mod state;
 mod stream;
+mod yielding;
 
 pub use connection::Connection;
 #[cfg(feature = "iroh")]

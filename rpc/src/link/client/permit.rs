@@ -24,11 +24,11 @@ use crate::{
 const RESERVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Permission for one call to be in flight. Dropping the permit lets another call begin.
-pub(super) struct Permit<'a, L: Link>(&'a Arc<State<L>>, Place);
+pub(super) struct Permit<'a, L: Link>(&'a Arc<State<L>>, Share);
 
 /// Limit under which a permit was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Share {
     /// The limit on calls.
     Common,
     /// The limit on calls. A stream holds the place until it is read completely, and is counted for the reserve.
@@ -51,10 +51,10 @@ impl<'a, L: Link> Permit<'a, L> {
             _ => state.places.try_enter(),
         };
         if has_place {
-            return Some(Self::new(state, Place::Common));
+            return Some(Self::new(state, Share::Common));
         }
         let is_reserved = is_small && state.reserve.try_enter(state.places.limit());
-        is_reserved.then(|| Self::new(state, Place::Reserved))
+        is_reserved.then(|| Self::new(state, Share::Reserved))
     }
 
     /// Waits for a permit. Only small calls may use the reserve.
@@ -83,11 +83,11 @@ impl<'a, L: Link> Permit<'a, L> {
         let permit = tokio::select! {
             biased;
             permit = Self::wait(state, is_small) => permit?,
-            Ok(()) = duplex.nested.enter(), if is_nested => Self::new(state, Place::Nested),
+            Ok(()) = duplex.nested.enter(), if is_nested => Self::new(state, Share::Nested),
             () = duplex.stalled(is_nested, &state.link, ping) => return Err(deadlock_status(state)),
         };
-        if permit.1 != Place::Reserved {
-            duplex.grants[usize::from(permit.1 == Place::Nested)].fetch_add(1, Ordering::Relaxed);
+        if permit.1 != Share::Reserved {
+            duplex.grants[usize::from(permit.1 == Share::Nested)].fetch_add(1, Ordering::Relaxed);
         }
         Ok(permit)
     }
@@ -102,14 +102,14 @@ impl<'a, L: Link> Permit<'a, L> {
         tokio::select! {
             biased;
             entered = &mut entered => match entered {
-                Ok(()) => Ok(Self::new(state, Place::Common)),
+                Ok(()) => Ok(Self::new(state, Share::Common)),
                 Err(_) => Err(state.closed_status().with_not_accepted()),
             },
-            () = is_reserved, if is_small => Ok(Self::new(state, Place::Reserved)),
+            () = is_reserved, if is_small => Ok(Self::new(state, Share::Reserved)),
         }
     }
 
-    fn new(state: &'a Arc<State<L>>, place: Place) -> Self {
+    fn new(state: &'a Arc<State<L>>, place: Share) -> Self {
         state.liveness.on_call();
         Self(state, place)
     }
@@ -118,8 +118,8 @@ impl<'a, L: Link> Permit<'a, L> {
     pub(super) fn into_owned(self) -> OwnedPermit<L> {
         let (state, mut place) = (Arc::clone(self.0), self.1);
         mem::forget(self);
-        if place == Place::Common {
-            place = Place::Stream;
+        if place == Share::Common {
+            place = Share::Stream;
             state.reserve.stream_begins();
         }
         OwnedPermit(state, place)
@@ -133,7 +133,7 @@ impl<L: Link> Drop for Permit<'_, L> {
 }
 
 /// [`Permit`] without a borrow.
-pub(super) struct OwnedPermit<L: Link>(Arc<State<L>>, Place);
+pub(super) struct OwnedPermit<L: Link>(Arc<State<L>>, Share);
 
 impl<L: Link> Drop for OwnedPermit<L> {
     fn drop(&mut self) {
@@ -141,15 +141,15 @@ impl<L: Link> Drop for OwnedPermit<L> {
     }
 }
 
-fn release<L: Link>(state: &State<L>, place: Place) {
+fn release<L: Link>(state: &State<L>, place: Share) {
     match place {
-        Place::Common => state.places.leave(),
-        Place::Stream => {
+        Share::Common => state.places.leave(),
+        Share::Stream => {
             state.reserve.stream_ends();
             state.places.leave();
         }
-        Place::Reserved => state.reserve.leave(),
-        Place::Nested => state.duplex.iter().for_each(|it| it.nested.leave()),
+        Share::Reserved => state.reserve.leave(),
+        Share::Nested => state.duplex.iter().for_each(|it| it.nested.leave()),
     }
     if let Some(duplex) = &state.duplex
         && !state.is_busy()

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use crossbeam_utils::CachePadded;
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
 
@@ -19,14 +20,14 @@ use super::{
     liveness::{Liveness, LivenessConfig},
     reserve::Reserve,
 };
+use crate::wire::Hello;
 use crate::{
-    admission::Places,
+    admission::CallLimiter,
     agreement::Claimed,
     call::{Method, Request},
     code::Code,
     connection::{Destination, Lifecycle, Phase},
     dispatch::{Refused, Silent},
-    link::services::Greeting,
     link::{
         budget::Budget,
         io::{Broken, CloseCode, Link, REFUSED_CODE, UNKNOWN_PEER_CODE},
@@ -37,7 +38,6 @@ use crate::{
         stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
     },
     method::Priority,
-    platform::Padded,
     platform::lock,
     status::{OneLine, Result, Status},
     wire::{MethodRef, RequestHead, WireError},
@@ -68,9 +68,10 @@ pub(super) struct State<L: Link> {
     /// Outboxes of all lanes that can still have calls, including lanes that have ended.
     outboxes: Mutex<Vec<Weak<LaneOutbox<L>>>>,
     pub(super) budget: Budget,
-    pub(super) places: Padded<Places>,
+    pub(super) places: CachePadded<CallLimiter>,
     pub(super) reserve: Reserve,
     pub(super) duplex: Option<Box<Duplex>>,
+    pub(super) credential: Option<Box<crate::link::ticket::Credential<L>>>,
     pub(super) liveness: Liveness,
     /// Its destination also announces the arrival of `services` and `server_sizes`.
     pub(super) lifecycle: Lifecycle,
@@ -86,10 +87,12 @@ pub(super) struct State<L: Link> {
 
 impl<L: Link> State<L> {
     pub(super) fn new(link: L, config: LivenessConfig, duplex: Option<Box<Duplex>>) -> Self {
-        let accounts = duplex.as_ref().and_then(|it| it.served.accounts());
+        let caller = duplex
+            .as_ref()
+            .map(|duplex| Arc::clone(&duplex.served.caller));
         Self {
             // The streams in this budget carry the responses to calls of this side.
-            budget: Budget::new(link.spare_streams(), accounts, {
+            budget: Budget::new(link.spare_streams(), caller, {
                 let link = link.clone();
                 move |streams| link.make_room(streams)
             }),
@@ -97,9 +100,10 @@ impl<L: Link> State<L> {
             ids: IdSource::new(),
             orders: Default::default(),
             outboxes: Mutex::default(),
-            places: Padded(Places::new(CALLS_BEFORE_HELLO)),
+            places: CachePadded::new(CallLimiter::new(CALLS_BEFORE_HELLO)),
             reserve: Reserve::default(),
             duplex,
+            credential: None,
             liveness: Liveness::new(config),
             lifecycle: Lifecycle::new(Destination::default()),
             services: OnceLock::new(),
@@ -170,6 +174,9 @@ impl<L: Link> State<L> {
         {
             RequestHead::put_claim(&claim.0, out);
         }
+        if request.state.is_for_another() {
+            RequestHead::put_forwarded(out);
+        }
         let next = || self.orders[usize::from(request.priority.number())].fetch_add(1, Relaxed);
         request
             .is_oneway()
@@ -178,7 +185,7 @@ impl<L: Link> State<L> {
     }
 
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
-    pub(super) fn on_hello(&self, Greeting { hello, ids }: Greeting) {
+    pub(super) fn on_hello(&self, hello: Hello) {
         if hello.draining {
             self.lifecycle
                 .enter(Phase::Draining(self.draining_status()));
@@ -186,7 +193,7 @@ impl<L: Link> State<L> {
         let max_calls = hello.max_calls.clamp(1, 1 << 20) as usize;
         if self
             .services
-            .set(RemoteServices::new(hello.services, ids))
+            .set(RemoteServices::new(hello.services, hello.service_ids))
             .is_ok()
         {
             self.places.set_limit(max_calls);
@@ -249,11 +256,11 @@ impl<L: Link> State<L> {
 
     /// Records that the server has been silent for this time.
     pub(super) fn suspect(&self, silent: Duration) {
-        let (peer, patience) = (
+        let (peer, max_wait) = (
             self.link.peer(),
             self.liveness.config.timeout.min(MAX_OUTAGE),
         );
-        let until = Instant::now() + patience.saturating_sub(silent);
+        let until = Instant::now() + max_wait.saturating_sub(silent);
         let status = Status::unavailable(format!("{peer} is silent")).with_source(Silent { until });
         if self.lifecycle.enter(Phase::Suspect(status)) {
             tracing::info!(%peer, ?silent, "the server is silent; calls in flight wait for it");

@@ -1,19 +1,13 @@
 //! Calls on their own stream: calls that stream messages, and calls with a large request.
 
-use std::{
-    error::Error as _,
-    mem,
-    pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{error::Error as _, mem, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use tokio::task::AbortHandle;
 
 use super::{connection::Connection, permit::OwnedPermit};
 use crate::{
-    call::{Batch, Body, BodyStream, Codec, KeepsSending, Request, Response},
+    call::{Body, Codec, Request, Response},
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         lane::Wake,
@@ -26,7 +20,7 @@ use crate::{
     method::Priority,
     platform::spawn,
     status::{Result, Status},
-    wire::{FrameType, RequestId, ResponseHead, StatusHead, WireError},
+    wire::{FrameType, RequestId, ResponseHead, WireError},
 };
 
 /// Opens a bidirectional stream for a call, sends the request and returns when the server has begun its response.
@@ -42,7 +36,7 @@ pub(super) async fn call<L: Link>(
         let opened = state.link.open_bi().await;
         opened.map_err(|broken| state.broken_status(&broken).with_not_accepted())
     };
-    let (mut send, recv) = request.attempt.unsent.clone().wait(opened).await?;
+    let (mut send, recv) = request.attempt.reroute.clone().wait(opened).await?;
     set_priority(&mut send, request.priority);
     let (id, mut number) = (state.ids.for_stream(), None);
     let mut writer = CallWriter::new(send, id, request.codec, state.budget.clone());
@@ -71,7 +65,7 @@ pub(super) async fn call<L: Link>(
             .await
             .inspect(|_| gap.number = None);
     }
-    if request.extension::<KeepsSending>().is_some() {
+    if request.state.keeps_sending() {
         // The call keeps its place on the connection until both halves have ended.
         let held = Arc::new((connection.clone(), permit));
         let mut sender = RequestSender::spawn(writer, body, Arc::clone(&held));
@@ -119,8 +113,8 @@ async fn answer<L: Link>(
         Ok(Some((header, head))) => match header.kind {
             FrameType::Response if header.codec == Some(codec) => head,
             FrameType::Error => {
-                let wire = |error| wire_status(Side::Client, &error);
-                return Err(StatusHead::decode_within(&head, reader.sizes).unwrap_or_else(wire));
+                let body = RecvBody::new(reader, Side::Client, codec, false, guards);
+                return Err(Box::pin(body.status(&head)).await);
             }
             _ => {
                 reader.stop(StreamCode::Protocol);
@@ -146,44 +140,29 @@ pub(super) fn response<L: Link>(
 ) -> Result<Response> {
     let head = ResponseHead::decode_within(head, reader.sizes)
         .map_err(|error| wire_status(Side::Client, &error))?;
+    let mut body = Body::stream(RecvBody::new(reader, Side::Client, codec, false, guards));
+    // If the connection ends, the messages end with its reason, which a stream of QUIC does not know.
+    body.observe(move |part| {
+        if let Err(status) = part
+            && let Some(lost @ Broken::Lost(_)) =
+                status.source().and_then(|source| source.downcast_ref())
+        {
+            *status = connection.state().broken_status(lost).with_accepted();
+        }
+    });
     Ok(Response {
         metadata: head.metadata,
-        body: Body::stream(Responses(
-            RecvBody::new(reader, Side::Client, codec, false, guards),
-            connection,
-        )),
+        body,
     })
 }
 
-/// The messages of a response. If the connection ends, they end with its reason, which a stream of QUIC does not know.
-struct Responses<B, L: Link>(B, Connection<L>);
-
-impl<B, L: Link> Responses<B, L> {
-    #[cold]
-    fn explain(&self, status: Status) -> Status {
-        match status.source().and_then(|it| it.downcast_ref()) {
-            Some(lost @ Broken::Lost(_)) => self.1.state().broken_status(lost).with_accepted(),
-            _ => status,
-        }
-    }
-}
-
-impl<B: BodyStream + Unpin, L: Link> BodyStream for Responses<B, L> {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        Pin::new(&mut self.0)
-            .poll_message(cx)
-            .map_err(|it| self.explain(it))
-    }
-
-    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        Pin::new(&mut self.0)
-            .poll_batch(cx)
-            .map_err(|it| self.explain(it))
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        Pin::new(&mut self.0).trailers()
-    }
+/// Reads the status of a response that has announced its failure.
+pub(super) async fn failure(response: Result<Response>) -> Result<Response> {
+    response?.body.next().await.transpose()?;
+    Err(wire_status(
+        Side::Client,
+        &WireError::Unexpected("frame in place of a status"),
+    ))
 }
 
 /// Task that sends the messages of a request. Dropping this handle aborts the task.

@@ -45,7 +45,7 @@ struct Queue<T> {
     pump: Option<Waker>,
 }
 
-/// Returns the part of a queue that its [`Budget`] counts before the queue is taken. All callers share that counter, so it changes in steps.
+/// Returns the part of a queue that its `Budget` counts before the queue is taken. All callers share that counter, so it changes in steps.
 const fn counted(bytes: usize) -> usize {
     bytes - bytes % COUNTED_STEP_BYTES
 }

@@ -13,7 +13,8 @@ use futures_util::future::{AbortHandle, AbortRegistration};
 use tokio::sync::Notify;
 
 use crate::{
-    admission::{Account, Accounts, Full, Rank},
+    admission::{Admission, Caller, ClientGroup, Rank, ServerLimits},
+    call::{CallMemory, Peer},
     link::limits::DEFAULT_MAX_CALLS,
     method::Priority,
     peers::Session,
@@ -44,60 +45,28 @@ impl Default for Limits {
     }
 }
 
-/// Number of calls in flight of one peer over all its connections, and their limit.
+/// The peer whose calls a connection serves. The side of the connection that calls this peer shares the value.
 #[derive(Debug)]
-pub struct CallCount {
-    /// Used only without `accounts`, by a program that serves a `Link` of its own.
-    calls: AtomicUsize,
-    limit: usize,
-    accounts: Option<Arc<Accounts>>,
+pub(crate) struct ServedPeer {
+    pub(crate) caller: Arc<Caller>,
     /// Notified when the last call in the other direction has ended.
     pub(crate) on_own_calls_ended: Notify,
-
     pub(crate) session: OnceLock<Session>,
 }
 
-impl CallCount {
-    /// Creates a counter at zero with this limit.
-    #[must_use]
-    pub const fn new(limit: usize) -> Self {
-        Self {
-            calls: AtomicUsize::new(0),
-            limit,
-            accounts: None,
+impl ServedPeer {
+    pub(crate) fn new(caller: Arc<Caller>) -> Arc<Self> {
+        Arc::new(Self {
+            caller,
+            on_own_calls_ended: Notify::new(),
             session: OnceLock::new(),
-            on_own_calls_ended: Notify::const_new(),
-        }
+        })
     }
 
-    #[cfg(feature = "iroh")]
-    pub(crate) fn of(accounts: &Arc<Accounts>) -> Self {
-        Self {
-            accounts: Some(Arc::clone(accounts)),
-            ..Self::new(accounts.max_calls)
-        }
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.accounts().is_none_or(|it| it.in_flight() == 0)
-    }
-
-    pub(crate) fn accounts(&self) -> Option<&Accounts> {
-        self.accounts.as_deref()
-    }
-
-    fn add(&self, place: Rank) {
-        match &self.accounts {
-            Some(accounts) => accounts.of(place).add(1),
-            None => _ = self.calls.fetch_add(1, Ordering::Relaxed),
-        }
-    }
-
-    pub(super) fn sub(&self, place: Rank) {
-        match &self.accounts {
-            Some(accounts) => accounts.of(place).give_back(1),
-            None => _ = self.calls.fetch_sub(1, Ordering::Relaxed),
-        }
+    /// Returns the only peer of a server, which has the default total of memory and no further limits.
+    pub(super) fn alone(peer: Peer) -> Arc<Self> {
+        let admission = Admission::new(ServerLimits::NONE, Arc::default());
+        Self::new(admission.caller(ClientGroup::of(&peer), peer, None))
     }
 }
 
@@ -113,7 +82,7 @@ pub(super) struct Calls {
     /// Number of calls in the table. Written under its lock.
     len: AtomicUsize,
     limits: Limits,
-    pub(super) peer_calls: Arc<CallCount>,
+    pub(super) peer: Arc<ServedPeer>,
 }
 
 #[derive(Default)]
@@ -149,12 +118,12 @@ struct Running {
 }
 
 impl Calls {
-    pub(super) fn new(limits: Limits, peer_calls: Arc<CallCount>) -> Self {
+    pub(super) fn new(limits: Limits, peer: Arc<ServedPeer>) -> Self {
         Self {
             table: Mutex::default(),
             len: AtomicUsize::new(0),
             limits,
-            peer_calls,
+            peer,
         }
     }
 
@@ -193,7 +162,7 @@ impl Calls {
         if table.new_calls > 0
             && (is_used
                 || self.is_full(calls)
-                || self.place(|| lane == Priority::Critical).is_err())
+                || !self.peer.caller.has_room(lane == Priority::Critical))
         {
             table.is_awaited = true;
             return Ok(None);
@@ -212,54 +181,49 @@ impl Calls {
                 .saturating_add(EXTRA_CALLS)
     }
 
-    fn place(&self, is_critical: impl FnOnce() -> bool) -> Result<Rank, Full> {
-        let peer = &self.peer_calls;
-        match &peer.accounts {
-            Some(accounts) => accounts.admit(Account::has_room, is_critical),
-            None if peer.calls.load(Ordering::Relaxed) < peer.limit => Ok(Rank::Normal),
-            None => Err(Full::Peer),
-        }
-    }
-
-    /// Returns the place of a new call while `calls` calls are in flight on this connection.
+    /// Returns the place and the memory of a new call while `calls` calls are in flight on this connection.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the call exceeds a limit.
+    #[inline]
     pub(super) fn admit(
         &self,
         calls: usize,
-        is_critical: impl FnOnce() -> bool,
-    ) -> Result<Rank, Status> {
-        let (peer, limit) = (&self.peer_calls, self.limits.max_calls as usize);
-        peer.session.get().map_or(Ok(()), Session::check_alive)?;
-        let message = match self.place(is_critical) {
-            Err(Full::Peer) => format!(
-                "{} calls of this peer are in flight over all its connections, its limit (`AcceptConfig::max_calls_per_peer`): wait for some to end",
-                peer.limit
-            ),
-            _ if self.is_full(calls) => {
-                format!(
-                    "more than {limit} calls are in flight on this connection, its limit (`Limits::max_calls`): wait for some to end"
-                )
+        is_critical: bool,
+        arrived_bytes: usize,
+    ) -> Result<(Rank, CallMemory), Status> {
+        let ServedPeer {
+            caller, session, ..
+        } = &*self.peer;
+        session.get().map_or(Ok(()), Session::check_alive)?;
+        let admit = || {
+            let rank = caller.check_call(is_critical)?;
+            if self.is_full(calls) {
+                return Err(self.too_many());
             }
-            Ok(rank) => return Ok(rank),
-            Err(_) => format!(
-                "the server has no room for another call of this peer: all peers share {} calls (`IrohServer::max_calls`)",
-                peer.accounts().map_or(0, |it| it.calls.limit())
-            ),
+            Ok((rank, caller.charge_call(is_critical, arrived_bytes)?))
         };
-        peer.session
-            .get()
-            .and_then(Session::activity)
-            .inspect(|it| it.refused(&message));
-        Err(Status::resource_exhausted(message).with_not_accepted())
+        admit().inspect_err(|status: &Status| {
+            if let Some(activity) = session.get().and_then(Session::activity) {
+                activity.refused(status.message());
+            }
+        })
+    }
+
+    #[cold]
+    fn too_many(&self) -> Status {
+        Status::resource_exhausted(format!(
+            "more than {} calls are in flight on this connection, its limit (`Limits::max_calls`): wait for some to end",
+            self.limits.max_calls
+        ))
+        .with_not_accepted()
     }
 
     /// Adds a call and returns its serial number. The call must be removed with [`end`](Self::end).
     ///
     /// # Errors
     /// The id is in use.
-    pub(super) fn begin(&self, id: RequestId, place: Rank, is_new: bool) -> Result<u64, WireError> {
+    pub(super) fn begin(&self, id: RequestId, is_new: bool) -> Result<u64, WireError> {
         let mut table = lock(&self.table);
         let serial = table.next_serial;
         match table.running.entry(id) {
@@ -274,16 +238,12 @@ impl Calls {
         table.next_serial += 1;
         table.new_calls += usize::from(is_new);
         self.count(&table);
-        drop(table);
-        self.peer_calls.add(place);
+
         Ok(serial)
     }
 
     /// Removes a call, unless it was cancelled already. Returns whether the lanes must be woken.
-    pub(super) fn end(&self, id: RequestId, serial: u64, place: Option<Rank>) -> bool {
-        if let Some(place) = place {
-            self.peer_calls.sub(place);
-        }
+    pub(super) fn end(&self, id: RequestId, serial: u64) -> bool {
         let mut table = lock(&self.table);
         let call = match table.running.entry(id) {
             Entry::Occupied(call) if call.get().serial == serial => call.remove(),
@@ -363,19 +323,19 @@ mod tests {
 
     #[test]
     fn an_id_is_in_use_until_its_call_ends_or_is_cancelled() {
-        let calls = Calls::new(Limits::default(), Arc::new(CallCount::new(10)));
+        let calls = Calls::new(Limits::default(), ServedPeer::alone(Peer::Memory));
         let check = |id| calls.check_id(id, Priority::Normal);
         let (id, other) = (RequestId([1; 16]), RequestId([2; 16]));
         assert_eq!(check(RequestId([0; 16])), Err(WireError::RequestId));
         for is_cancelled in [false, true] {
-            let serial = calls.begin(id, Rank::Normal, true).unwrap();
+            let serial = calls.begin(id, true).unwrap();
             calls.on_wait(id, || {});
             assert_eq!(check(id), Err(WireError::RequestId));
             assert_eq!(check(other), Ok(Some(1)));
             if is_cancelled {
                 calls.cancel(id);
             } else {
-                calls.end(id, serial, Some(Rank::Normal));
+                calls.end(id, serial);
             }
             assert_eq!(check(id), Ok(Some(0)));
         }

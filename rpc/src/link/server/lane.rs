@@ -14,14 +14,12 @@ use futures_util::future::Abortable;
 
 use super::{
     state::{ActiveCall, State, deadline},
-    stream::{sleep_past, write_response},
+    stream::{sleep_past, write_late},
 };
+use crate::platform::{Instant, spawn, timeout};
+use crate::size_limits::SizeLimits;
 use crate::{
-    call::BodyStream,
-    platform::{Instant, spawn, timeout},
-};
-use crate::{
-    call::{Body, Codec, Encoding, Response, encoding},
+    call::{Body, Codec, Response},
     dispatch::Dispatch,
     link::{
         budget::unread_exceeded,
@@ -33,14 +31,13 @@ use crate::{
     },
     method::Priority,
     observe,
-    server::{HandlerFuture, Order, Schedule, Started, too_many_trailers},
+    server::{Execution, Order, Schedule, Started, too_many_trailers},
     status::{Result, Status},
     wire::{
-        self, Extras, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead,
-        WireError, limits::MAX_HEAD_BYTES,
+        self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
+        limits::MAX_HEAD_BYTES,
     },
 };
-use crate::{size_limits::SizeLimits, wire::Hello};
 
 /// Maximum time after the end of a lane until the client has acknowledged all responses.
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,15 +57,8 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         return state.break_protocol(&error);
     }
     reader.sizes = SizeLimits::new();
-    outbox.put(Wake::Now, |out| {
-        put_frame(out, FrameType::Pong, None, false, ping, |out| {
-            state.put_hello(out);
-            Hello::put_limits(state.sizes, out);
-            if !Encoding::ALL.is_empty() {
-                Hello::put_encodings(&encoding::names(Encoding::ALL), out);
-            }
-        })
-    });
+    let hello = state.first_hello();
+    outbox.put(Wake::Now, |out| put_pong(out, ping, Some(&hello)));
     let requests = Requests {
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
@@ -202,7 +192,7 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
                 if let Ok(number) = payload.try_into() {
                     drop(
                         self.state
-                            .join_line(self.priority, u64::from_be_bytes(number)),
+                            .join_sequence(self.priority, u64::from_be_bytes(number)),
                     );
                 }
             }
@@ -234,29 +224,30 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             return Ok(());
         };
         let (head, message) = wire::split_call(payload)?;
-        let mut extras = Extras::default();
-        let head = RequestHead::decode_with(head, self.state.sizes, &mut extras)?;
-        let (place, in_line) = match self.state.admit(calls, &head, extras.order) {
+        let head = RequestHead::decode_within(head, self.state.sizes)?;
+        let method = self.state.method(&head)?;
+        let admitted = match self
+            .state
+            .admit(calls, (&method, &head), head.order, message.len())
+        {
             Ok(admitted) => admitted,
             Err(status) => {
                 if header.oneway {
-                    observe::oneway_dropped(self.state.path(&head), &status);
+                    observe::oneway_dropped(method.path(), &status);
                 } else {
                     put_status(&mut self.responses, id, &status);
                 }
                 return Ok(());
             }
         };
-        let target = (self.state.method(&head)?, deadline(&head));
+        let (target, rank) = ((method, deadline(&head)), admitted.rank);
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
-        let request = self
-            .state
-            .request(target, (head, extras.claim), codec, body);
+        let request = self.state.request(target, head, codec, body);
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
         let reply = || {
             Ok(Reply {
-                active: state.begin(id, place, true)?,
+                active: state.begin(id, rank, true)?,
                 outbox: Arc::clone(&self.outbox),
                 codec,
                 priority,
@@ -264,18 +255,18 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 is_wanted: !header.oneway,
             })
         };
-        let is_inline = || state.dispatch.is_inline(request.method.path());
+        let is_inline = || state.dispatch.terminal().is_inline(request.method.path());
         let is_oneway = header.oneway || request.is_oneway();
         if let Some(turn) = self.schedule.next(is_oneway, is_inline) {
             let reply = reply()?;
             let call = async move {
-                let call = reply.active.state.call(request, in_line);
+                let call = reply.active.state.call(request, admitted);
                 reply.run(pin!(reply.send(call))).await;
             };
             self.schedule.start(turn, Box::pin(call));
             return Ok(());
         }
-        match state.call(request, in_line).start() {
+        match state.call(request, admitted).start() {
             Started::Waits(call) => reply()?.spawn(|reply| async move { reply.send(call).await }),
             Started::Done(_) if header.oneway => {}
             Started::Done(result) => {
@@ -326,7 +317,7 @@ impl<L: Link, D: Dispatch> Reply<L, D> {
         spawn(Abortable::new(rest(self), cancelled));
     }
 
-    async fn send(&self, call: HandlerFuture) {
+    async fn send(&self, call: Execution) {
         let mut result = call.await;
         if !self.is_wanted {
             return;
@@ -369,11 +360,11 @@ fn put_result(
     codec: Codec,
     sizes: SizeLimits,
     result: Result<Response>,
-) -> Option<Response> {
+) -> Option<Result<Response>> {
     let mut response = match result {
         Ok(response) => response,
         Err(status) if exceeds_lane(&status, sizes) => {
-            return Some(Response::new(Body::stream(Failed(Some(status)))));
+            return Some(Err(status));
         }
         Err(status) => {
             put_status(out, id, &status);
@@ -383,7 +374,7 @@ fn put_result(
     let trailers = response.body.take_trailers();
     let Some(message) = response.body.as_one() else {
         response.body = response.body.with_trailers(trailers);
-        return Some(response);
+        return Some(Ok(response));
     };
     if !sizes.of_responses().allow(&trailers) {
         put_status(out, id, &too_many_trailers());
@@ -394,25 +385,18 @@ fn put_result(
         message,
     ) {
         response.body = response.body.with_trailers(trailers);
-        return Some(response);
+        return Some(Ok(response));
     }
     let head = |out: &mut BytesMut| ResponseHead::encode(&response.metadata, &trailers, out);
     put_response(out, id, codec, head, message);
     None
 }
 
-/// Returns whether a status needs the raised limits, which only the stream of a call has.
+/// Returns whether a status has long details or needs the raised limits, for which only a stream has room.
 fn exceeds_lane(status: &Status, sizes: SizeLimits) -> bool {
-    sizes.metadata_bytes() > SizeLimits::new().metadata_bytes() && !StatusHead::is_small(status)
-}
-
-/// Body that consists of a status.
-struct Failed(Option<Status>);
-
-impl BodyStream for Failed {
-    fn poll_message(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        Poll::Ready(self.0.take().map(Err))
-    }
+    StatusHead::has_long_details(status, sizes)
+        || sizes.metadata_bytes() > SizeLimits::new().metadata_bytes()
+            && !StatusHead::is_small(status)
 }
 
 const fn fits_frame(metadata_bytes: usize, message: &[u8]) -> bool {
@@ -461,7 +445,7 @@ fn size_bytes(response: &Response) -> usize {
 }
 
 /// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
-async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, response: Response) {
+async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Response>) {
     let Reply {
         ref active,
         ref outbox,
@@ -474,7 +458,7 @@ async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, response: Respons
     let stream = state.link.open_uni();
     let exceeded = match state
         .budget
-        .wait_to_send(size_bytes(&response), stream)
+        .wait_to_send(result.as_ref().map_or(0, size_bytes), stream)
         .await
     {
         Ok((Ok(mut send), _charge)) => {
@@ -485,7 +469,7 @@ async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, response: Respons
             let mut stopped = pin!(writer.stopped());
             tokio::select! {
                 biased;
-                is_written = write_response(&mut writer, response) => if is_written {
+                is_written = write_late(&mut writer, result) => if is_written {
                     return stopped.await;
                 },
                 () = &mut stopped => {}

@@ -5,9 +5,11 @@ mod lane;
 mod serve;
 mod state;
 mod stream;
+mod unread;
 mod uploads;
 
-pub use calls::{CallCount, Limits};
+pub use calls::Limits;
+pub(crate) use calls::ServedPeer;
 pub use serve::serve;
 #[cfg(feature = "iroh")]
 pub(crate) use {serve::serve_in, state::Direction};

@@ -5,14 +5,14 @@ use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    calls::{CallCount, Limits},
+    calls::{Limits, ServedPeer},
     lane,
     state::{Direction, State},
     stream,
 };
+use crate::wire::Hello;
 use crate::{
     dispatch::Dispatch,
-    link::services::Greeting,
     link::{
         budget::Peaks,
         drain::{Drain, drain_begins},
@@ -22,6 +22,7 @@ use crate::{
         services::Services,
         silence,
         stream::{FrameReader, ReadError},
+        ticket::FirstStream,
     },
     platform::{Instant, JoinSet, sleep, sleep_until, waking_workers},
     status::OneLine,
@@ -30,32 +31,37 @@ use crate::{
 
 /// Serves one connection until the peer closes it, or until `drain` signals a shutdown and the calls in flight have ended.
 ///
-/// `services` are announced to the client. `peer_calls` counts the calls of this peer over all its connections. `peaks` records the memory
-/// use of the connection.
+/// `services` are announced to the client. `peaks` records the memory use of the connection.
 pub async fn serve<L: Link, D: Dispatch>(
     link: L,
     dispatch: Arc<D>,
     services: Services,
     limits: Limits,
-    peer_calls: Arc<CallCount>,
     peaks: &Peaks,
     drain: Drain,
 ) {
-    let link = (link, Direction::Forward);
-    serve_in(link, dispatch, services, limits, peer_calls, peaks, drain).await;
+    let peer = ServedPeer::alone(link.peer());
+    let link = (link, Direction::Forward, None);
+    serve_in(link, dispatch, services, limits, peer, peaks, drain).await;
 }
 
 /// Same as [`serve`], for a connection that may have calls in the other direction.
 pub(crate) async fn serve_in<L: Link, D: Dispatch>(
-    link: (L, Direction),
+    (link, direction, first): (L, Direction, Option<FirstStream<L>>),
     dispatch: Arc<D>,
     services: Services,
     limits: Limits,
-    peer_calls: Arc<CallCount>,
+    peer: Arc<ServedPeer>,
     peaks: &Peaks,
     mut drain: Drain,
 ) {
-    let state = Arc::new(State::new(link, dispatch, services, limits, peer_calls));
+    let state = Arc::new(State::new(
+        (link, direction),
+        dispatch,
+        services,
+        limits,
+        peer,
+    ));
     let _watched = peaks.watch(&state.budget);
     let _abort = AbortOnDrop(Arc::clone(&state));
     // The detection has its own task, so that new streams do not wake it.
@@ -64,13 +70,16 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
         silence.spawn(close_when_silent(Arc::clone(&state)));
     }
     let mut streams = JoinSet::new();
+    if let Some(FirstStream { send, recv, read }) = first {
+        streams.spawn(serve_stream(Arc::clone(&state), send, recv, read));
+    }
     let handle = drain.clone();
     let mut drains = pin!(drain_begins(&mut drain));
     let until = loop {
         select! {
             stream = state.link.accept_bi() => match stream {
                 Ok((send, recv)) => {
-                    streams.spawn(serve_stream(Arc::clone(&state), send, recv));
+                    streams.spawn(serve_stream(Arc::clone(&state), send, recv, Bytes::new()));
                 }
                 Err(broken) => return log_end(&state.link, &broken),
             },
@@ -97,12 +106,12 @@ async fn shut_down<L: Link, D: Dispatch>(
         select! {
             // New calls are still accepted as streams, and refused with a status.
             Ok((send, recv)) = state.link.accept_bi() => {
-                streams.spawn(serve_stream(Arc::clone(state), send, recv));
+                streams.spawn(serve_stream(Arc::clone(state), send, recv, Bytes::new()));
             }
             ended = streams.join_next() => if ended.is_none() {
                 break (state.drained_code(), "the server has shut down");
             },
-            () = state.calls.peer_calls.on_own_calls_ended.notified() => state.end_lanes_if_drained(),
+            () = state.calls.peer.on_own_calls_ended.notified() => state.end_lanes_if_drained(),
             // The subscriber may be asleep, and would acknowledge neither the end of a lane nor a call.
             () = state.on_cut.notified() => if state.is_drained() && !answers(state, STRAGGLER_TIME).await {
                 break (CloseCode::Shutdown, "the server shuts down");
@@ -129,7 +138,7 @@ async fn shut_down<L: Link, D: Dispatch>(
             select! {
                 changed = handle.changed() => if changed.is_err() { break },
                 stream = state.link.accept_bi() => match stream {
-                    Ok((send, recv)) => _ = streams.spawn(serve_stream(Arc::clone(state), send, recv)),
+                    Ok((send, recv)) => _ = streams.spawn(serve_stream(Arc::clone(state), send, recv, Bytes::new())),
                     Err(_) => break,
                 },
                 Some(_) = streams.join_next() => {}
@@ -162,7 +171,7 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
         }
         if let Some(session) = state
             .calls
-            .peer_calls
+            .peer
             .session
             .get()
             .filter(|it| !it.lifecycle().is_dialling())
@@ -193,11 +202,9 @@ async fn close_when_silent<L: Link, D: Dispatch>(state: Arc<State<L, D>>) {
 
 /// Resolves when a new connection of the same peer needs a place, and this client does not answer.
 async fn displaced<L: Link, D: Dispatch>(state: &State<L, D>) {
-    let Some(peer) = state.calls.peer_calls.accounts() else {
-        return std::future::pending().await;
-    };
+    let peer = &state.calls.peer.caller;
     loop {
-        peer.on_crowded.notified().await;
+        peer.crowded().await;
         let received = state.link.packets().received;
         probe(state);
         if Box::pin(state.link.is_gone()).await && state.link.packets().received == received {
@@ -249,9 +256,11 @@ async fn serve_stream<L: Link, D: Dispatch>(
     state: Arc<State<L, D>>,
     mut send: L::Send,
     recv: L::Recv,
+    read: Bytes,
 ) {
     let mut reader = FrameReader::new(recv, state.budget.clone());
     reader.sizes = state.sizes;
+    reader.unread(read);
     let first = first_frame(&state, &mut reader).await;
     let error = match first {
         Some(Ok(Some((header, payload)))) => match header.kind {
@@ -262,12 +271,12 @@ async fn serve_stream<L: Link, D: Dispatch>(
                 return waking_workers(Box::pin(call)).await;
             }
             FrameType::Ping => {
-                let hello = Greeting::decode(&payload);
+                let hello = Hello::decode(&payload);
                 // The payload refers to a received packet, which would stay in memory for as long as the lane.
                 drop(payload);
                 match hello {
                     Ok(hello) => {
-                        let priority = hello.hello.priority;
+                        let priority = hello.priority;
                         state.on_first_frame(Some(hello));
                         return lane::serve(state, send, reader, header.id, priority).await;
                     }

@@ -9,18 +9,20 @@ use futures_util::future::AbortRegistration;
 use tokio::sync::{Notify, SetOnce};
 
 use super::{
-    calls::{CallCount, Calls, Limits},
+    calls::{Calls, Limits, ServedPeer},
+    unread::Unread,
     uploads::Uploads,
 };
+use crate::oneway::{STALLED_AFTER, Sequencer, SlotGuard};
 use crate::{
-    admission::Rank,
+    admission::{CallPermit, Rank},
     agreement::Claim,
-    call::{Body, Codec, InLine, Line, Method, Request, STALLED_AFTER},
+    call::{Body, CallMemory, Codec, Method, Request},
+    call::{Encoding, encoding},
     dispatch::Dispatch,
-    link::services::Greeting,
     link::{
         budget::Budget,
-        compression::{self, Served},
+        compression,
         io::{CloseCode, Link},
         lane::{Outbox, Wake},
         limits::{MAX_LANES_PER_CONNECTION, MAX_UNREAD_STREAMS},
@@ -31,7 +33,7 @@ use crate::{
     method::Priority,
     peers::Session,
     platform::lock,
-    server::HandlerFuture,
+    server::{Execution, execute},
     status::{OneLine, Status},
     wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
 };
@@ -44,7 +46,7 @@ use crate::{platform::Instant, size_limits::SizeLimits};
 )]
 pub(crate) enum Direction {
     /// The first frame decides. The function receives the hello, if it contains an offer.
-    Unknown(Box<dyn FnOnce(Option<Greeting>) -> Self + Send>),
+    Unknown(Box<dyn FnOnce(Option<Hello>) -> Self + Send>),
     /// Only the peer calls.
     Forward,
     /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
@@ -62,8 +64,9 @@ pub(super) struct State<L: Link, D> {
     pub(super) budget: Budget,
     pub(super) calls: Calls,
     pub(super) uploads: Uploads,
+    pub(super) unread: Unread,
     /// The one-way calls of each priority.
-    lines: [OnceLock<Line>; Priority::ALL.len()],
+    sequencers: [OnceLock<Sequencer>; Priority::ALL.len()],
     services: Services,
     direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
@@ -82,23 +85,24 @@ impl<L: Link, D: Dispatch> State<L, D> {
         dispatch: Arc<D>,
         services: Services,
         limits: Limits,
-        peer_calls: Arc<CallCount>,
+        peer: Arc<ServedPeer>,
     ) -> Self {
         Self {
-            budget: Budget::of_server(peer_calls.accounts(), {
+            budget: Budget::of_server(Arc::clone(&peer.caller), {
                 let link = link.clone();
                 move |streams| link.make_room(streams.min(MAX_UNREAD_STREAMS))
             }),
             link,
-            sizes: dispatch.size_limits(),
+            sizes: dispatch.terminal().size_limits(),
             dispatch,
             limits,
-            calls: Calls::new(limits, peer_calls),
+            calls: Calls::new(limits, peer),
             services,
             direction: Mutex::new(direction),
             lanes: Mutex::default(),
             uploads: Uploads::new(),
-            lines: Default::default(),
+            unread: Unread::default(),
+            sequencers: Default::default(),
             is_draining: AtomicBool::new(false),
             is_drained: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
@@ -108,44 +112,61 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Passes a request to the services.
     #[inline]
-    pub(super) fn call(&self, request: Request, in_line: Option<InLine>) -> HandlerFuture {
-        match in_line {
-            Some(in_line) => self.call_in_order(request, in_line),
-            None => self.call_now(request),
+    pub(super) fn call(&self, request: Request, admitted: Admitted) -> Execution {
+        match admitted.guard {
+            Some(guard) => self.call_in_order(request, admitted.memory, guard),
+            None => self.call_now(request, admitted.memory),
         }
     }
 
     #[inline(never)]
-    fn call_in_order(&self, mut request: Request, in_line: InLine) -> HandlerFuture {
-        request.set_extension(Arc::clone(&in_line.0));
+    fn call_in_order(
+        &self,
+        mut request: Request,
+        memory: CallMemory,
+        guard: SlotGuard,
+    ) -> Execution {
+        request.state.rare_mut().slot = Some(Arc::clone(&guard.0) as _);
         let link = self.link.clone();
-        self.call_now(request).wrap(async move |mut call| {
-            let (InLine(ticket), mut awaited) = (&in_line, None);
+        self.call_now(request, memory).wrap(async move |mut call| {
+            let (SlotGuard(slot), mut awaited) = (&guard, None);
             // The head of a call never arrives if its stream was reset early. The client usually reports that.
-            while let gap @ Some(_) = ticket.first_gap() {
+            while let gap @ Some(_) = slot.first_gap() {
                 if std::mem::replace(&mut awaited, gap) == gap {
-                    ticket.skip_gaps();
+                    slot.skip_gaps();
                 }
-                Box::pin(while_heard(&link, STALLED_AFTER, ticket.no_gaps())).await;
+                Box::pin(while_heard(&link, STALLED_AFTER, slot.no_gaps())).await;
             }
-            ticket.in_order(std::pin::Pin::new(&mut call)).await
+            slot.in_order(std::pin::Pin::new(&mut call)).await
         })
     }
 
     #[inline]
-    fn call_now(&self, request: Request) -> HandlerFuture {
+    fn call_now(&self, request: Request, memory: CallMemory) -> Execution {
         if compression::is_announced(&request.metadata) {
-            return HandlerFuture::new(
-                &Arc::new(Served(Arc::clone(&self.dispatch), self.budget.clone())),
-                request,
-            );
+            return self.call_compressed(request, memory);
         }
-        HandlerFuture::new(&self.dispatch, request)
+        execute(request, Some(memory), |request| {
+            self.dispatch.dispatch_owned(request)
+        })
     }
 
-    pub(super) fn join_line(&self, priority: Priority, number: u64) -> Option<InLine> {
-        self.lines[usize::from(priority.number())]
-            .get_or_init(Line::default)
+    #[inline(never)]
+    fn call_compressed(&self, request: Request, mut memory: CallMemory) -> Execution {
+        let mut intake = memory.intake(request.method.descriptor());
+        memory.keep(&mut intake);
+        execute(request, Some(memory), |request| {
+            Box::pin(compression::serve(
+                Arc::clone(&self.dispatch),
+                intake,
+                request,
+            )) as _
+        })
+    }
+
+    pub(super) fn join_sequence(&self, priority: Priority, number: u64) -> Option<SlotGuard> {
+        self.sequencers[usize::from(priority.number())]
+            .get_or_init(Sequencer::default)
             .join_at(number)
     }
 
@@ -160,9 +181,9 @@ impl<L: Link, D: Dispatch> State<L, D> {
 
     /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
     /// before the first of these frames has taken effect.
-    pub(super) fn on_first_frame(&self, hello: Option<Greeting>) {
-        let offer = hello.filter(|it| it.hello.max_calls > 0);
-        let is_withdrawn = offer.as_ref().is_some_and(|it| it.hello.draining);
+    pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
+        let offer = hello.filter(|hello| hello.max_calls > 0);
+        let is_withdrawn = offer.as_ref().is_some_and(|hello| hello.draining);
         let mut direction = self.direction();
         *direction = match std::mem::replace(&mut *direction, Direction::Forward) {
             Direction::Unknown(begin) => begin(offer),
@@ -179,7 +200,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn request(
         &self,
         (method, deadline): (Method, Option<Instant>),
-        (head, claim): (RequestHead<'_>, &[u8]),
+        head: RequestHead<'_>,
         codec: Codec,
         body: Body,
     ) -> Request {
@@ -194,8 +215,11 @@ impl<L: Link, D: Dispatch> State<L, D> {
         if let Some(known) = known {
             request.resolve_to(known);
         }
-        if !claim.is_empty() {
-            request.set_claim(Some(Claim::received(claim)));
+        if !head.claim.is_empty() {
+            request.set_claim(Some(Claim::received(head.claim)));
+        }
+        if head.is_forwarded {
+            request.state.rare_mut().is_forwarded = true;
         }
         request
     }
@@ -214,19 +238,27 @@ impl<L: Link, D: Dispatch> State<L, D> {
                 .ok_or(WireError::Malformed("method number")),
             MethodRef::Path(path) => Ok(self
                 .dispatch
+                .terminal()
                 .resolve(path)
                 .map_or_else(|| Method::Path(path.into()), Method::Known)),
         }
     }
 
-    /// Appends the first hello to the client. It is created on demand, so that a connection does not store the names of all services.
-    pub(super) fn put_hello(&self, out: &mut bytes::BytesMut) {
-        let hello = Hello {
-            services: self.services.names(),
-            ..self.hello_without_services()
+    /// Returns the first hello of a lane. It is created on demand, so that a connection does not store the names of all services.
+    pub(super) fn first_hello(&self) -> Hello {
+        let max_metadata_bytes = self.sizes.metadata_bytes();
+        let encodings = match Encoding::ALL {
+            [] => Vec::new(),
+            all => encoding::names(all).into_bytes(),
         };
-        hello.encode(out);
-        Hello::put_service_ids(self.services.ids(), out);
+        Hello {
+            services: self.services.names(),
+            service_ids: self.services.ids(),
+            max_metadata_bytes: (max_metadata_bytes > SizeLimits::new().metadata_bytes())
+                .then_some(max_metadata_bytes),
+            encodings,
+            ..self.hello_without_services()
+        }
     }
 
     fn hello_without_services(&self) -> Hello {
@@ -238,48 +270,41 @@ impl<L: Link, D: Dispatch> State<L, D> {
         }
     }
 
-    /// Returns the path of the method in a head, for log messages.
-    pub(super) fn path<'a>(&self, head: &RequestHead<'a>) -> &'a str {
-        match head.method {
-            MethodRef::Path(path) => path,
-            MethodRef::Number(number) => self
-                .services
-                .method(number)
-                .map_or("(no such number)", |method| method.path),
-        }
-    }
-
-    /// Returns the place of a new call while `calls` calls are in flight on this connection.
+    /// Admits a new call while `calls` calls are in flight on this connection. `message_bytes` have arrived with its head.
     ///
     /// # Errors
     /// Returns the reason why the call is refused.
+    #[inline]
     pub(super) fn admit(
         &self,
         calls: usize,
-        head: &RequestHead<'_>,
+        (method, head): (&Method, &RequestHead<'_>),
         order: Option<u64>,
-    ) -> Result<(Rank, Option<InLine>), Status> {
-        // A refused call joins its line too, so that it leaves no gap.
-        let join = |number| self.join_line(head.priority, number).ok_or_else(overtaken);
-        let in_line = order.map(join).transpose()?;
-        let is_taken = match &in_line {
-            Some(InLine(ticket)) => ticket.take(|| self.is_draining()),
+        message_bytes: usize,
+    ) -> Result<Admitted, Status> {
+        // A refused call joins its sequence too, so that it leaves no gap.
+        let join = |number| {
+            self.join_sequence(head.priority, number)
+                .ok_or_else(overtaken)
+        };
+        let guard = order.map(join).transpose()?;
+        let is_taken = match &guard {
+            Some(SlotGuard(slot)) => slot.take(|| self.is_draining()),
             None => !self.is_draining(),
         };
         if !is_taken {
             let status = Status::unavailable("the server is shutting down and takes no new calls");
             return Err(status.with_not_accepted());
         }
-        Ok((self.calls.admit(calls, || self.is_critical(head))?, in_line))
-    }
-
-    /// Returns whether the server declares the method as critical. The priority that the client sends does not count.
-    fn is_critical(&self, head: &RequestHead<'_>) -> bool {
-        let method = match head.method {
-            MethodRef::Path(path) => self.dispatch.resolve(path),
-            MethodRef::Number(number) => self.services.method(number),
-        };
-        method.is_some_and(|method| method.priority == Priority::Critical)
+        let is_critical = self.calls.peer.caller.is_critical(method.descriptor());
+        let arrived_bytes = head.metadata.size_bytes() + message_bytes;
+        let (rank, memory) = self.calls.admit(calls, is_critical, arrived_bytes)?;
+        Ok(Admitted {
+            rank,
+            is_critical,
+            memory,
+            guard,
+        })
     }
 
     /// Counts a call as in flight until the guard is dropped.
@@ -289,16 +314,15 @@ impl<L: Link, D: Dispatch> State<L, D> {
     pub(super) fn begin(
         self: &Arc<Self>,
         id: RequestId,
-        place: Rank,
+        rank: Rank,
         is_new: bool,
     ) -> Result<ActiveCall<L, D>, WireError> {
-        let serial = self.calls.begin(id, place, is_new)?;
+        let serial = self.calls.begin(id, is_new)?;
         Ok(ActiveCall {
             state: Arc::clone(self),
             id,
             serial,
-            place,
-            has_place: AtomicBool::new(true),
+            permit: self.calls.peer.caller.enter(rank),
         })
     }
 
@@ -395,13 +419,21 @@ pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
         .and_then(|timeout| Instant::now().checked_add(timeout))
 }
 
+/// A call that may begin.
+pub(super) struct Admitted {
+    pub(super) rank: Rank,
+    /// Whether the call may use the reserves.
+    pub(super) is_critical: bool,
+    pub(super) memory: CallMemory,
+    guard: Option<SlotGuard>,
+}
+
 /// Guard of a call in flight.
 pub(super) struct ActiveCall<L: Link, D: Dispatch> {
     pub(super) state: Arc<State<L, D>>,
     id: RequestId,
     serial: u64,
-    place: Rank,
-    has_place: AtomicBool,
+    permit: CallPermit,
 }
 
 impl<L: Link, D: Dispatch> ActiveCall<L, D> {
@@ -418,16 +450,15 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
 
     /// Frees the place of the peer, which may call again as soon as it has the response.
     pub(super) fn free_place(&self) {
-        if self.has_place.swap(false, Ordering::Relaxed) {
-            self.state.calls.peer_calls.sub(self.place);
-        }
+        self.permit.release();
     }
 }
 
 impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
     fn drop(&mut self) {
-        let place = self.has_place.get_mut().then_some(self.place);
-        if self.state.calls.end(self.id, self.serial, place) {
+        // A lane that is woken must find the place free.
+        self.permit.release();
+        if self.state.calls.end(self.id, self.serial) {
             self.state.wake_lanes();
         }
         self.state.end_lanes_if_drained();

@@ -15,10 +15,11 @@ use crate::{
     },
     metadata::Metadata,
     method::MethodDescriptor,
+    observe,
     platform::{Instant, sleep_until, wake_worker},
     server::too_many_trailers,
     status::Status,
-    wire::{Extras, FrameType, Header, RequestHead, ResponseHead, WireError},
+    wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
 };
 
 /// Serves the call whose Request frame was read from the stream.
@@ -32,23 +33,21 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let Some(codec) = header.codec else {
         return;
     };
-    let mut extras = Extras::default();
-    let active = match RequestHead::decode_with(&head, state.sizes, &mut extras) {
-        Ok(_) if header.id.0 == [0; 16] => Err(WireError::RequestId),
-        Ok(head) => {
-            // Checked first, so that the call itself does not count.
-            match state.admit(state.calls.len(), &head, extras.order) {
-                Ok((place, in_line)) => state
-                    .begin(header.id, place, false)
-                    .map(|it| (Ok((it, in_line)), head)),
-                // A refused call takes no place from others while its client reads the status.
-                Err(status) => Ok((Err(status), head)),
-            }
+    let begun = RequestHead::decode_within(&head, state.sizes).and_then(|head| {
+        if header.id.0 == [0; 16] {
+            return Err(WireError::RequestId);
         }
-        Err(error) => Err(error),
-    };
-    let (active, head) = match active {
-        Ok(active) => active,
+        let method = state.method(&head)?;
+        // Checked first, so that the call itself does not count.
+        let active = match state.admit(state.calls.len(), (&method, &head), head.order, 0) {
+            Ok(admitted) => Ok((state.begin(header.id, admitted.rank, false)?, admitted)),
+            // A refused call takes no place from others while its client reads the status.
+            Err(status) => Err(status),
+        };
+        Ok((active, method, head))
+    });
+    let (active, method, head) = match begun {
+        Ok(begun) => begun,
         Err(error) => {
             send.reset(StreamCode::Protocol);
             return state.break_protocol(&error);
@@ -60,7 +59,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     tokio::pin!(stopped);
     let mut writer = CallWriter::new(send, header.id, codec, state.budget.clone());
     writer.sizes = state.sizes;
-    let (active, in_line) = match active {
+    let (active, mut admitted) = match active {
         Ok(active) => active,
         Err(status) => {
             reader.stop(StreamCode::Done);
@@ -70,24 +69,20 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             return;
         }
     };
-    let mut request = match state.method(&head) {
-        Ok(method) => state.request(
-            (method, deadline(&head)),
-            (head, extras.claim),
-            codec,
-            Body::empty(),
-        ),
-        Err(error) => {
-            writer.reset(StreamCode::Protocol);
-            return state.break_protocol(&error);
-        }
-    };
-    reader.is_forwarded = request.method.descriptor().is_none();
+    let target = (method.clone(), deadline(&head));
+    let mut request = state.request(target, head, codec, Body::empty());
+    let mut intake = admitted.memory.intake(request.method.descriptor());
+    admitted.memory.keep(&mut intake);
     let single = request.method.descriptor().is_some_and(takes_one);
-    let accounts = state.calls.peer_calls.accounts().filter(|_| !single);
-    let upload = accounts.map(|it| state.uploads.add(&state.link, &state.budget, it));
-    reader.upload.clone_from(&upload);
-    let evicted = || OptionFuture::from(upload.as_ref().map(|it| it.evicted.wait()));
+    let (link, budget, caller) = (&state.link, &state.budget, &state.calls.peer.caller);
+    let upload = state
+        .unread
+        .add(link, budget, caller.memory(), admitted.is_critical);
+    if !single {
+        state.uploads.add(&upload, link, budget, caller);
+    }
+    (reader.intake, reader.upload) = (Some(intake), Some(Arc::clone(&upload)));
+    let evicted = || upload.evicted.wait();
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
     let deadline = request.deadline;
     let subscribed = request
@@ -95,23 +90,26 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         .descriptor()
         .filter(|it| it.shape.server_streams())
         .map(|_| Subscribed::default());
-    subscribed
-        .iter()
-        .for_each(|it| request.set_extension(it.clone()));
+    if subscribed.is_some() {
+        request.state.rare_mut().subscribed.clone_from(&subscribed);
+    }
     // A handler with one request does this when its message has arrived.
     if !single {
         wake_worker().await;
     }
-    let call = state.call(request, in_line);
+    let call = state.call(request, admitted);
     if header.oneway {
         // The client stops reading immediately. For a one-way call this is no cancellation.
-        let _ = call.await;
+        select! {
+            _ = call => {}
+            status = evicted() => observe::oneway_dropped(method.path(), status),
+        }
         return writer.finish();
     }
     let mut late = pin!(sleep_past(deadline));
     let result = select! {
         result = call => result,
-        Some(status) = evicted() => Err(status.clone()),
+        status = evicted() => Err(status.clone()),
         // The client cancelled the call. This drops the handler.
         () = &mut stopped => return,
         () = &mut late => return,
@@ -131,7 +129,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             () = &mut stopped => {}
             // If the client does not read, the stream of the response is never polled and cannot end at its own deadline.
             () = late => {}
-            Some(_) = evicted(), if is_answered => {}
+            _ = evicted(), if is_answered => {}
         }
     };
     select! {
@@ -164,10 +162,7 @@ fn takes_one(method: &'static MethodDescriptor) -> bool {
 ///
 /// Returns `false` if that is impossible, because the client has cancelled the call, does not read the response, or is gone. The stream is
 /// reset when the writer is dropped.
-pub(super) async fn write_response<S: SendHalf>(
-    writer: &mut CallWriter<S>,
-    response: Response,
-) -> bool {
+async fn write_response<S: SendHalf>(writer: &mut CallWriter<S>, response: Response) -> bool {
     let Response { metadata, body } = response;
     let codec = writer.codec();
     writer.put(FrameType::Response, Some(codec), false, |out| {
@@ -176,19 +171,41 @@ pub(super) async fn write_response<S: SendHalf>(
     if body.is_stream() && writer.flush().await.is_err() {
         return false;
     }
-    match writer.write_body(body).await {
-        Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => writer.put_end(&trailers),
-        Ok(_) => writer.put_status(&too_many_trailers()),
+    let status = match writer.write_body(body).await {
+        Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => {
+            writer.put_end(&trailers);
+            return finish(writer).await;
+        }
+        Ok(_) => too_many_trailers(),
         // A call with a response was accepted.
-        Err(WriteError::Status(status)) => writer.put_status(&status.with_accepted()),
+        Err(WriteError::Status(status)) => status.with_accepted(),
         Err(WriteError::Broken(_)) => return false,
+    };
+    write_status(writer, &status).await
+}
+
+/// Writes the result of a call on a lane to a stream of its own, which must begin with a Response.
+pub(super) async fn write_late<S: SendHalf>(
+    writer: &mut CallWriter<S>,
+    result: Result<Response, Status>,
+) -> bool {
+    match result {
+        Ok(response) => write_response(writer, response).await,
+        Err(status) => {
+            let codec = writer.codec();
+            writer.put(
+                FrameType::Response,
+                Some(codec),
+                false,
+                ResponseHead::announce_failure,
+            );
+            write_status(writer, &status.with_accepted()).await
+        }
     }
-    finish(writer).await
 }
 
 async fn write_status<S: SendHalf>(writer: &mut CallWriter<S>, status: &Status) -> bool {
-    writer.put_status(status);
-    finish(writer).await
+    writer.put_status(status).await.is_ok() && finish(writer).await
 }
 
 async fn finish<S: SendHalf>(writer: &mut CallWriter<S>) -> bool {

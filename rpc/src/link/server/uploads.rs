@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::{
-    admission::{Accounts, Charge, Exceeded},
+    admission::{Caller, Exceeded, Held},
     link::{
         budget::Budget,
         io::{CloseCode, Link},
@@ -39,18 +39,19 @@ impl Uploads {
 
     pub(super) fn add(
         &self,
+        upload: &Arc<Upload>,
         link: &impl Link,
         budget: &Budget,
-        accounts: &Accounts,
-    ) -> Arc<Upload> {
-        let (upload, mut list) = (Arc::default(), lock(&self.list));
+        caller: &Caller,
+    ) {
+        let mut list = lock(&self.list);
         if list.len() == list.capacity() {
             list.retain(|it| it.strong_count() > 0);
         }
-        list.push(Arc::downgrade(&upload));
+        list.push(Arc::downgrade(upload));
         if list.len() > link.spare_streams() {
             self.watched.call_once(|| {
-                let charge = Charge::new(Arc::clone(&accounts.unread_bytes));
+                let charge = caller.hold_unread();
                 spawn(watch(
                     Arc::downgrade(&self.list),
                     link.clone(),
@@ -59,13 +60,17 @@ impl Uploads {
                 ));
             });
         }
-        upload
     }
 }
 
+/// Returns the most data that can wait in one stream.
+pub(super) fn stream_window_bytes(link: &impl Link) -> usize {
+    SPARE_BYTES / link.spare_streams().max(1)
+}
+
 /// Adapts the window until the connection ends.
-async fn watch(list: Weak<List>, link: impl Link, budget: Budget, mut charge: Charge) {
-    let stream_bytes = SPARE_BYTES / link.spare_streams().max(1);
+async fn watch(list: Weak<List>, link: impl Link, budget: Budget, mut charge: Held) {
+    let stream_bytes = stream_window_bytes(&link);
     // QUIC announces room only when an eighth of the window is free.
     let room_for = |bytes: usize| (bytes.saturating_sub(FREE_BYTES) / 7).saturating_mul(8);
     let (mut counted, mut held, mut granted, mut blocked) = ((0, 0), 0_usize, 0_usize, 0);

@@ -2,7 +2,9 @@
 
 use std::{
     any::Any,
-    fmt, mem,
+    fmt,
+    future::poll_fn,
+    mem,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -13,13 +15,14 @@ use super::{
     reader::{FrameReader, ReadError},
     requeue::Requeue,
 };
+use crate::call::{Amount, Part};
 use crate::size_limits::{MAX_MESSAGE_BYTES, METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
     call::{Batch, BodyStream, Codec},
     link::io::{Broken, RecvHalf, StreamCode},
     metadata::Metadata,
     status::{Result, Status},
-    wire::{FrameType, Header, ResponseHead, StatusHead, WireError},
+    wire::{self, FrameType, Header, ResponseHead, StatusHead, WireError},
 };
 
 /// Side of the connection that reads.
@@ -39,6 +42,8 @@ pub(crate) struct RecvBody<R: RecvHalf> {
     trailers: Metadata,
     /// Whether the body has exactly one message. The message counts as partly received until the explicit end has arrived.
     single: bool,
+    /// The status that has ended the call, while its details are arriving.
+    failed: Option<Status>,
     ended: bool,
     /// Guards that must live as long as the call, such as the permit of the call.
     _keep: Box<dyn Any + Send>,
@@ -53,6 +58,9 @@ impl<R: RecvHalf> RecvBody<R> {
         keep: impl Any + Send,
     ) -> Self {
         reader.allow_data();
+        if side == Side::Client {
+            reader.charge_responses();
+        }
         Self {
             reader,
             side,
@@ -61,19 +69,20 @@ impl<R: RecvHalf> RecvBody<R> {
             requeue: Requeue::default(),
             trailers: Metadata::new(),
             single,
+            failed: None,
             ended: false,
             _keep: Box::new(keep),
         }
     }
 
-    /// Reads frames until `take` returns a value from the received batch, or the body ends.
-    fn poll_messages<T>(
+    /// Reads frames until there are messages, or the body ends.
+    fn poll_messages(
         &mut self,
         cx: &mut Context<'_>,
-        mut take: impl FnMut(&mut Batch) -> Option<T>,
-    ) -> Poll<Option<Result<T>>> {
+        amount: Amount,
+    ) -> Poll<Option<Result<Batch>>> {
         let end = loop {
-            if let Some(taken) = take(&mut self.batch) {
+            if let Some(taken) = self.batch.split_off(amount) {
                 return Poll::Ready(Some(Ok(taken)));
             }
             ready!(self.requeue.poll(cx));
@@ -110,7 +119,40 @@ impl<R: RecvHalf> RecvBody<R> {
         Poll::Ready(end)
     }
 
+    /// Returns the status of an Error frame, with the details that may follow it.
+    pub(crate) async fn status(mut self, head: &[u8]) -> Status {
+        if let Err(status) = self.on_status(head) {
+            return status;
+        }
+        match poll_fn(|cx| self.poll_messages(cx, Amount::One)).await {
+            Some(Err(status)) => status,
+            _ => wire_status(self.side, &WireError::Truncated),
+        }
+    }
+
+    /// Returns the status, unless its details follow.
+    fn on_status(&mut self, head: &[u8]) -> Result<()> {
+        let status = StatusHead::decode_within(head, self.reader.sizes)
+            .map_err(|error| wire_status(self.side, &error))?;
+        if !StatusHead::announces_details(head) {
+            return Err(status);
+        }
+        self.failed = Some(status);
+        Ok(())
+    }
+
     fn on_frame(&mut self, header: Header, payload: Bytes) -> Result<Option<()>> {
+        if let Some(status) = self.failed.take() {
+            let joined = match wire::only_message(&payload)
+                .filter(|_| header.kind == FrameType::StreamData)
+            {
+                Some(details) => StatusHead::with_details(status, details, self.reader.sizes),
+                None => Err(WireError::Unexpected(
+                    "frame in place of the details of a status",
+                )),
+            };
+            return Err(joined.unwrap_or_else(|error| wire_status(self.side, &error)));
+        }
         match header.kind {
             FrameType::StreamData if header.codec == Some(self.codec) => {
                 self.batch = Batch::received(payload).map_err(|e| wire_status(self.side, &e))?;
@@ -130,10 +172,7 @@ impl<R: RecvHalf> RecvBody<R> {
                 self.trailers = head.trailers;
                 Ok(None)
             }
-            FrameType::Error if self.side == Side::Client => {
-                Err(StatusHead::decode_within(&payload, self.reader.sizes)
-                    .unwrap_or_else(|e| wire_status(self.side, &e)))
-            }
+            FrameType::Error if self.side == Side::Client => self.on_status(&payload).map(Some),
             _ => Err(wire_status(
                 self.side,
                 &WireError::Unexpected("frame in a call's stream"),
@@ -143,19 +182,14 @@ impl<R: RecvHalf> RecvBody<R> {
 }
 
 impl<R: RecvHalf> BodyStream for RecvBody<R> {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.get_mut().poll_messages(cx, Iterator::next)
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.get_mut().poll_messages(cx, |batch| {
-            let batch = mem::take(batch);
-            (!batch.is_empty()).then_some(batch)
-        })
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        mem::take(&mut self.get_mut().trailers)
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let this = &mut *self;
+        let next = ready!(this.poll_messages(cx, amount));
+        Poll::Ready(Part::or_end(next, || mem::take(&mut this.trailers)))
     }
 }
 

@@ -16,15 +16,15 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::upload::Upload;
 use crate::size_limits::SizeLimits;
 use crate::{
-    admission::{Charge, Exceeded},
+    call::Intake,
     dispatch::BoxFuture,
     link::{
-        budget::{Budget, OpenStream, inbound_exceeded},
+        budget::{Budget, OpenStream},
         io::{Broken, RecvHalf, StreamCode},
         limits::UNCOUNTED_BYTES,
     },
     status::Status,
-    wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES},
+    wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES, next_capacity},
 };
 
 /// Maximum number of chunks, of about one packet each, that one read takes from the stream.
@@ -48,14 +48,15 @@ pub(crate) struct FrameReader<R> {
     waiting: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
     /// Share of the budget of a large payload.
     permit: Option<OwnedSemaphorePermit>,
-    /// Bytes of a large payload in the limit of the whole server.
-    charge: Option<Charge>,
+    /// Charges the payloads to the memory of the server.
+    pub(crate) intake: Option<Intake>,
+    /// Set when `intake` has refused the partly received payload.
+    refusal: Option<Status>,
     /// Whether the peer has ended the stream.
     ended: bool,
     /// Limits of the call. Lanes keep the defaults.
     pub(crate) sizes: SizeLimits,
-    /// Whether large payloads count in the limit of the server until they are dropped.
-    pub(crate) is_forwarded: bool,
+
     pub(crate) upload: Option<Arc<Upload>>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) enum ReadError {
     Wire(WireError),
     /// The stream or the connection has ended.
     Broken(Broken),
-    /// The server has reached its limit for incomplete messages.
+    /// The server has no memory left for the message.
     Limit(Status),
 }
 
@@ -83,12 +84,6 @@ impl fmt::Display for ReadError {
             Self::Broken(broken) => broken.fmt(f),
             Self::Limit(status) => status.fmt(f),
         }
-    }
-}
-
-impl From<Exceeded> for ReadError {
-    fn from(exceeded: Exceeded) -> Self {
-        Self::Limit(inbound_exceeded(exceeded))
     }
 }
 
@@ -111,12 +106,25 @@ impl<R: RecvHalf> FrameReader<R> {
             counted_bytes: 0,
             waiting: None,
             permit: None,
-            charge: None,
+            intake: None,
+            refusal: None,
             ended: false,
             sizes: SizeLimits::new(),
-            is_forwarded: false,
+
             upload: None,
         }
+    }
+
+    /// Adds data that was read from the stream before this reader was created.
+    pub(crate) fn unread(&mut self, data: Bytes) {
+        if !data.is_empty() {
+            self.chunks.push_front(data);
+        }
+    }
+
+    /// Charges the responses that follow to the memory of the server, if this side also serves the peer.
+    pub(crate) fn charge_responses(&mut self) {
+        self.intake = self.budget.intake_of_responses();
     }
 
     /// Allows StreamData frames from now on.
@@ -134,7 +142,6 @@ impl<R: RecvHalf> FrameReader<R> {
     /// The payload now belongs to the reader's user, who may keep it for any length of time. That must not block other payloads.
     pub(crate) fn release(&mut self) {
         self.permit = None;
-        self.charge = None;
     }
 
     /// Reads the next frame. Returns `None` if the stream ended between two frames.
@@ -142,14 +149,21 @@ impl<R: RecvHalf> FrameReader<R> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<(Header, Bytes)>, ReadError>> {
+        if let Some(intake) = &mut self.intake {
+            intake.advance();
+        }
         loop {
             if let Some((header, mut payload)) = self.take_frame()? {
-                if self.is_forwarded
-                    && let Some(mut charge) = self.charge.take()
+                if let Some(intake) = &mut self.intake
+                    && header.kind == FrameType::StreamData
                 {
-                    payload = charge.move_to(payload)?;
+                    payload = intake.deliver(payload).map_err(ReadError::Limit)?;
                 }
                 return Poll::Ready(Ok(Some((header, payload))));
+            }
+            if let Some(status) = self.refusal.clone() {
+                self.discard_refused();
+                return Poll::Ready(Err(ReadError::Limit(status)));
             }
             if self.ended {
                 let clean = self.payload.is_none() && self.header.filled == 0;
@@ -242,22 +256,17 @@ impl<R: RecvHalf> FrameReader<R> {
 
     /// Reads more data from the stream. Waits for the budget first if the data belongs to a large payload.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
-        if let Some((header, payload)) = &self.payload
+        if let Some((header, _)) = &self.payload
             && header.payload_bytes > UNCOUNTED_BYTES
             && header.kind == FrameType::StreamData
+            && self.permit.is_none()
         {
-            if self.permit.is_none() {
-                let bytes = header.payload_bytes;
-                let waiting = self
-                    .waiting
-                    .get_or_insert_with(|| Box::pin(self.budget.clone().inbound(bytes)));
-                self.permit = Some(ready!(Pin::new(waiting).poll(cx)));
-                self.waiting = None;
-                self.charge = self.budget.inbound_charge();
-            }
-            if let Some(charge) = &mut self.charge {
-                charge.set(payload.len())?;
-            }
+            let bytes = header.payload_bytes;
+            let waiting = self
+                .waiting
+                .get_or_insert_with(|| Box::pin(self.budget.clone().inbound(bytes)));
+            self.permit = Some(ready!(Pin::new(waiting).poll(cx)));
+            self.waiting = None;
         }
         // Empty chunks own nothing, but dropping each costs a call. Filled chunks are taken out below, or dropped after an error.
         let mut chunks = ManuallyDrop::new([const { Bytes::new() }; CHUNKS]);
@@ -313,6 +322,13 @@ impl<R: RecvHalf> FrameReader<R> {
                 break;
             };
             let count = chunk.len().min(wanted - payload.len());
+            if let Some(intake) = &mut self.intake
+                && let Some(capacity) = next_capacity(payload, count, wanted)
+                && let Err(status) = intake.reserve(capacity)
+            {
+                self.refusal = Some(status);
+                break;
+            }
             append_part(payload, &chunk[..count], wanted);
             if count == chunk.len() {
                 self.chunks.pop_front();
@@ -324,6 +340,18 @@ impl<R: RecvHalf> FrameReader<R> {
         self.counted_bytes += count;
         self.budget.add(count);
         is_complete
+    }
+
+    /// Frees a refused payload at once. Other calls may run before this reader is dropped, and would all be refused too.
+    #[cold]
+    fn discard_refused(&mut self) {
+        self.payload = None;
+        self.chunks.clear();
+        self.reset_count();
+        if let Some(intake) = &mut self.intake {
+            // A lower amount always succeeds.
+            let _ = intake.reserve(0);
+        }
     }
 
     fn reset_count(&mut self) {

@@ -294,11 +294,24 @@ impl<S: SendHalf> CallWriter<S> {
     }
 
     /// Queues the Error frame, which ends the call with `status`.
-    pub(crate) fn put_status(&mut self, status: &Status) {
+    ///
+    /// Long details follow as a message. A client that does not know this stops reading at the status.
+    pub(crate) async fn put_status(&mut self, status: &Status) -> Result<(), WriteError> {
         let sizes = self.sizes;
-        self.put(FrameType::Error, None, false, |out| {
-            StatusHead::encode_within(status, sizes, out)
+        let split = StatusHead::has_long_details(status, sizes)
+            .then(|| StatusHead::split_details(status, &[], sizes))
+            .flatten();
+        self.put(FrameType::Error, None, false, |out| match &split {
+            Some((status, _)) => {
+                StatusHead::encode_within(status, sizes, out);
+                StatusHead::announce_details(out);
+            }
+            None => StatusHead::encode_within(status, sizes, out),
         });
+        match split {
+            Some((_, details)) => Box::pin(self.put_message(details)).await,
+            None => Ok(()),
+        }
     }
 
     /// Resets the stream, unless it was finished.
@@ -405,7 +418,7 @@ mod tests {
     use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
-    use crate::call::BodyStream;
+    use crate::call::{Amount, BodyStream, Part};
 
     /// Stream whose peer reads everything immediately, or nothing.
     struct Half {
@@ -459,17 +472,11 @@ mod tests {
     struct Batches(Vec<usize>);
 
     impl BodyStream for Batches {
-        fn poll_message(
-            self: Pin<&mut Self>,
-            _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Bytes, Status>>> {
-            unreachable!("the writer asks for batches")
-        }
-
-        fn poll_batch(
+        fn poll_part(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Batch, Status>>> {
+            _: Amount,
+        ) -> Poll<Result<Part, Status>> {
             Poll::Ready(self.0.pop().map(|messages| {
                 let mut batch = BytesMut::new();
                 for _ in 0..messages {
@@ -478,6 +485,7 @@ mod tests {
                 }
                 Ok(Batch::written(batch.freeze()))
             }))
+            .map(Part::of)
         }
     }
 

@@ -130,7 +130,7 @@ impl CallPolicy {
                 positive(longest)?,
                 multiplier.number("a number above zero", |it| it > 0.0)?,
             );
-        if policy.codes.is_empty() {
+        if policy.rule.codes == crate::retry::Codes::NONE {
             return Err(codes.expected("at least one code, such as [\"UNAVAILABLE\"]"));
         }
         Ok(policy)

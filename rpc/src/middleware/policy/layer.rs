@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    attempts::{Repeated, Rules},
-    method::MethodPolicy,
-};
+use super::method::MethodPolicy;
 use crate::{
-    call::{Request, Response, Throttle},
+    call::{Request, Response, Wait},
     dispatch::{Channel, Dispatch, Layer, LayerState},
     middleware::deadline::{Deadline, Deadlined},
+    retry::{Retrying, Throttle, respond_early},
     status::Result,
 };
 
@@ -94,8 +92,10 @@ impl Layer for CallPolicy {
         let apply = |policy: &MethodPolicy| {
             let repeated = Repeated {
                 inner: Arc::clone(&inner),
-                rules: Arc::new(Rules {
-                    policy: policy.clone(),
+                waits: policy.waits,
+                has_rule: policy.has_rule,
+                retrying: Arc::new(Retrying {
+                    rule: policy.rule,
                     throttle: throttle.clone(),
                     kept_bytes: Arc::clone(&kept_bytes),
                 }),
@@ -114,6 +114,51 @@ impl Layer for CallPolicy {
                 .collect(),
             inner: apply(self.methods.get("").unwrap_or(&MethodPolicy::new())),
         })
+    }
+}
+
+/// Applies one entry to all calls of a channel.
+#[derive(Clone)]
+struct Repeated {
+    inner: Arc<Channel>,
+    waits: bool,
+    has_rule: bool,
+    retrying: Arc<Retrying>,
+}
+
+impl Dispatch for Repeated {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
+        if self.waits {
+            request.attempt.wait = request.attempt.wait.max(Wait::Yes);
+        }
+        let applies = self.has_rule && !request.is_oneway();
+        // Clients of tonic and relays know only the path of a method, so any of their calls may return a stream.
+        if !applies
+            || request
+                .method
+                .descriptor()
+                .is_some_and(|method| !method.shape.server_streams())
+        {
+            return self
+                .retrying
+                .call(&self.inner, request, applies, None)
+                .await;
+        }
+        let (
+            Self {
+                inner, retrying, ..
+            },
+            opened,
+        ) = (self.clone(), Arc::default());
+        respond_early(
+            Arc::clone(&opened),
+            Box::pin(async move { retrying.call(&inner, request, true, Some(&opened)).await }),
+        )
+        .await
+    }
+
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
     }
 }
 

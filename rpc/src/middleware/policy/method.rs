@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use crate::{code::Code, platform::random_u64};
+use crate::{
+    backoff::Backoff,
+    code::Code,
+    retry::{Codes, Repeats, RetryRule},
+};
 
 /// The deadline, and the retries or the hedging, of a method in a [`CallPolicy`](super::CallPolicy).
 ///
@@ -13,13 +17,9 @@ use crate::{code::Code, platform::random_u64};
 pub struct MethodPolicy {
     pub(super) timeout: Option<Duration>,
     pub(super) waits: bool,
-    /// `None` keeps the retries of the channel.
-    pub(super) max_attempts: Option<u32>,
-    pub(super) codes: Vec<Code>,
-    pub(super) hedging_delay: Option<Duration>,
-    backoff: (Duration, Duration, f64),
-    /// Whether the settings are those of `Retry`, which repeats only calls that are safe to repeat.
-    pub(super) is_cautious: bool,
+    /// Whether `rule` replaces the retries of the channel.
+    pub(super) has_rule: bool,
+    pub(super) rule: RetryRule,
 }
 
 impl MethodPolicy {
@@ -28,19 +28,14 @@ impl MethodPolicy {
         Self {
             timeout: None,
             waits: false,
-            is_cautious: false,
-            max_attempts: None,
-            codes: Vec::new(),
-            hedging_delay: None,
-            backoff: (Duration::from_millis(100), Duration::from_secs(2), 2.0),
-        }
-    }
-
-    pub(crate) fn cautious(waits: bool) -> Self {
-        Self {
-            waits,
-            is_cautious: true,
-            ..Self::new()
+            has_rule: false,
+            // The jitter is that of gRFC A6.
+            rule: RetryRule {
+                codes: Codes::NONE,
+                repeats: Repeats::All,
+                jitter: (0.8, 1.2),
+                ..RetryRule::DEFAULT
+            },
         }
     }
 
@@ -65,19 +60,19 @@ impl MethodPolicy {
     /// A stream of responses begins with its first item, or with initial metadata that its handler has set. The caller gets the stream
     /// before that, so the initial metadata of a later attempt arrives with the trailers.
     ///
-    /// A stream of requests is repeated while it has sent at most [`MAX_KEPT_BYTES`](crate::call::MAX_KEPT_BYTES).
-    pub fn retry(self, max_attempts: u32, codes: impl IntoIterator<Item = Code>) -> Self {
-        Self {
-            max_attempts: Some(max_attempts),
-            codes: Vec::from_iter(codes),
-            hedging_delay: None,
-            ..self
-        }
+    /// A stream of requests is repeated while it has sent at most 256 KiB.
+    pub fn retry(mut self, max_attempts: u32, codes: impl IntoIterator<Item = Code>) -> Self {
+        self.has_rule = true;
+        self.rule.max_attempts = max_attempts;
+        self.rule.codes = codes.into_iter().fold(Codes::NONE, Codes::with);
+        self.rule.hedging_delay = None;
+        self
     }
 
     /// Sets the delays of [`retry`](Self::retry), which vary by a fifth. The default is 100 ms, doubling up to 2 seconds.
     pub const fn backoff(mut self, first: Duration, longest: Duration, multiplier: f64) -> Self {
-        self.backoff = (first, longest, multiplier);
+        self.rule.backoff = Backoff { first, longest };
+        self.rule.growth = multiplier;
         self
     }
 
@@ -92,26 +87,9 @@ impl MethodPolicy {
         delay: Duration,
         non_fatal: impl IntoIterator<Item = Code>,
     ) -> Self {
-        Self {
-            hedging_delay: Some(delay),
-            ..self.retry(max_attempts, non_fatal)
-        }
-    }
-
-    /// Returns the time between a failure and the next attempt, after this number of delays.
-    pub(super) fn delay(&self, delays: i32) -> Duration {
-        if self.hedging_delay.is_some() {
-            return Duration::ZERO;
-        }
-        let (first, longest, multiplier) = self.backoff;
-        let seconds = (first.as_secs_f64() * multiplier.powi(delays)).min(longest.as_secs_f64());
-        let (least, spread) = if self.is_cautious {
-            (0.5, 0.5)
-        } else {
-            (0.8, 0.4)
-        };
-        let jitter = least + spread * f64::from(random_u64() as u32) / f64::from(u32::MAX);
-        Duration::try_from_secs_f64(seconds * jitter).unwrap_or(longest)
+        let mut policy = self.retry(max_attempts, non_fatal);
+        policy.rule.hedging_delay = Some(delay);
+        policy
     }
 }
 

@@ -1,8 +1,6 @@
 //! Deadlines, retries and hedging that a client sets for each method, after
 //! [gRFC A6](https://github.com/grpc/proposal/blob/master/A6-client-retries.md).
 
-mod attempts;
-mod first_item;
 #[cfg(feature = "json")]
 mod json;
 mod layer;
@@ -10,6 +8,5 @@ mod method;
 #[cfg(feature = "json")]
 mod unique_keys;
 
-pub(super) use attempts::Rules;
 pub use layer::CallPolicy;
 pub use method::MethodPolicy;

@@ -13,6 +13,6 @@ pub(crate) use network::{
 };
 #[cfg(feature = "iroh")]
 pub use page::Signals;
-pub(crate) use page::{print_warning, random_seed};
+pub(crate) use page::{at_exit, fail_exit, print_warning, random_seed};
 pub(crate) use task::{Handle, JoinSet, spawn};
 pub(crate) use time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};

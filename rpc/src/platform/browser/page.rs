@@ -31,3 +31,11 @@ pub(crate) fn random_seed() -> u64 {
 pub(crate) fn print_warning(reason: &str) {
     web_sys::console::warn_1(&reason.into());
 }
+
+/// A page has no exit code.
+pub(crate) fn fail_exit(reason: &str) {
+    print_warning(reason);
+}
+
+/// A page has no exit code.
+pub(crate) fn at_exit(_: extern "C" fn()) {}

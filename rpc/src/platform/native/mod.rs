@@ -15,6 +15,6 @@ pub(crate) use network::{
     LookupStream, QuicInstant, bound_sockets, is_dns_error, limit_to_one_hop, page_hidden,
     relay_client, sendable, system_roots, with_sockets, without_public_dns, without_sockets,
 };
-pub(crate) use process::{print_warning, random_seed};
+pub(crate) use process::{at_exit, fail_exit, print_warning, random_seed};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use signal::Signals;

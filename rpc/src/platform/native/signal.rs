@@ -1,6 +1,9 @@
 //! [`Signals`]: requests of the operating system to end the process.
 
-use std::io;
+use std::{
+    io,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -31,11 +34,24 @@ impl Signals {
         return Ok(Self(ctrl_c()?, ctrl_shutdown()?));
     }
 
+    /// Lets this process ignore Ctrl-C from now on, because its parent receives the signal too, and decides.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn leave_interrupt_to_parent() -> io::Result<()> {
+        IS_CHILD.store(true, Relaxed);
+        // On Windows, a handler lasts only as long as its listener.
+        #[cfg(windows)]
+        return ctrl_c().map(std::mem::forget);
+        #[cfg(unix)]
+        return signal(SignalKind::interrupt()).map(drop);
+    }
+
     /// Waits for the next signal.
     pub async fn next(&mut self) {
         tokio::select! {
-            _ = self.0.recv() => {}
+            _ = self.0.recv(), if !IS_CHILD.load(Relaxed) => {}
             _ = self.1.recv() => {}
         }
     }
 }
+
+static IS_CHILD: AtomicBool = AtomicBool::new(false);

@@ -333,9 +333,6 @@ impl fmt::Debug for Process {
     }
 }
 
-// Public types that contain a process have this auto trait without the feature `testing`.
-impl std::panic::RefUnwindSafe for Process {}
-
 /// Restores the previous process when it is dropped.
 pub(crate) struct Entered(Option<Arc<Process>>);
 

@@ -2,14 +2,22 @@
 //!
 //! The structure contains names as hashes, so that large schemas fit into a header. The texts of the
 //! names follow the structure as far as there is room.
+//!
+//! Each server must be able to decode the outline of a later release, and to verify its id. The differences
+//! that members allow, and the names of the members of a `.proto` file, are therefore entries in the list
+//! of removed names, where 0.1.2 ignores them.
 
-use std::collections::HashSet;
+use std::{
+    collections::{BTreeMap, HashSet},
+    mem,
+};
 
 use prost::encoding::{decode_varint, encode_varint};
 use prost_types::field_descriptor_proto::Type;
 use uuid::Uuid;
 
 use super::{
+    allowed::Allowed,
     model::{Declaration, Form, Member, Name, Numbering, Outline},
     rules::{Cardinality, FieldKind, Nature, ValueKind},
 };
@@ -36,6 +44,9 @@ impl Outline {
         }
         let Writer { mut bytes, names } = out;
         let (structure_bytes, mut seen) = (bytes.len(), HashSet::new());
+        for (declaration, number) in &self.serde_options {
+            bytes.extend(format!("{declaration}?{number} ").bytes());
+        }
         let names = names.iter().filter(|it| seen.insert(**it));
         for text in names.filter_map(|it| self.texts.get(it)) {
             if is_name(text) && bytes.len() + text.len() < NAMED_BYTES {
@@ -66,8 +77,13 @@ impl Outline {
             ..Self::default()
         };
         let texts = str::from_utf8(input.rest).unwrap_or_default();
-        for text in texts.split(' ').filter(|it| is_name(it)) {
-            outline.name(text);
+        for text in texts.split(' ') {
+            if let Some((declaration, number)) = text.split_once('?') {
+                let option = declaration.parse().ok().zip(number.parse().ok());
+                outline.serde_options.extend(option);
+            } else if is_name(text) {
+                outline.imported_name(text);
+            }
         }
         Some((outline, bytes.len() - input.rest.len()))
     }
@@ -91,7 +107,13 @@ impl Writer {
     fn declaration(&mut self, declaration: &Declaration) {
         self.bytes.push(declaration.form as u8);
         self.name(declaration.name);
-        self.list(&declaration.gated, |out, name| out.bytes.extend(name.0));
+        let is_named = |it: &Member| it.name != Name::default();
+        if declaration.form == Form::Imported && declaration.members.iter().all(is_named) {
+            self.list(&declaration.members, |out, member| out.name(member.name));
+        } else {
+            let words = [&declaration.gated[..], &words(&declaration.allowed)].concat();
+            self.list(&words, |out, word| out.bytes.extend(word.0));
+        }
         let mut next = 1;
         self.list(&declaration.members, |out, member| {
             out.member(declaration.form, member, member.number != next);
@@ -163,16 +185,25 @@ impl Reader<'_> {
     fn declaration(&mut self) -> Option<Declaration> {
         let mut next = 1;
         let form = *Form::ALL.get(usize::from(self.byte()?))?;
-        let declaration = Declaration {
+        let (name, words) = (self.name()?, self.list(Self::name)?);
+        let mut parts = words.splitn(2, |it| *it == SEPARATOR);
+        let mut declaration = Declaration {
             form,
-            name: self.name()?,
-            gated: self.list(Self::name)?,
+            name,
+            gated: parts.next()?.to_vec(),
+            allowed: allowed(parts.next().unwrap_or_default())?,
             members: self.list(|input| {
                 let member = input.member(form, next)?;
                 next = member.number.wrapping_add(1);
                 Some(member)
             })?,
         };
+        if form == Form::Imported {
+            let names = mem::take(&mut declaration.gated);
+            for (member, name) in declaration.members.iter_mut().zip(names) {
+                member.name = name;
+            }
+        }
         let is_sorted = declaration.members.is_sorted_by(|a, b| a.number < b.number);
         is_sorted.then_some(declaration)
     }
@@ -248,6 +279,45 @@ impl Reader<'_> {
         self.rest.split_off_first().copied()
     }
 }
+
+/// Returns the separator, followed by a number and a word for each difference that a member allows.
+fn words(allowed: &BTreeMap<i32, Allowed<Name>>) -> Vec<Name> {
+    let mut words = Vec::from_iter((!allowed.is_empty()).then_some(SEPARATOR));
+    for (number, it) in allowed {
+        let flags = [
+            it.may_be_missing.then_some(MAY_BE_MISSING),
+            it.may_be_ignored.then_some(MAY_BE_IGNORED),
+        ];
+        let names = it.former_names.iter().map(|it| inverted(*it));
+        for word in flags.into_iter().flatten().chain(names) {
+            words.extend([Name(number.to_be_bytes()), word]);
+        }
+    }
+    words
+}
+
+/// Reads the [`words`] after the separator.
+fn allowed(words: &[Name]) -> Option<BTreeMap<i32, Allowed<Name>>> {
+    let mut allowed = BTreeMap::<_, Allowed<_>>::new();
+    for pair in words.chunks(2) {
+        let member = allowed.entry(i32::from_be_bytes(pair[0].0)).or_default();
+        match *pair.get(1)? {
+            MAY_BE_MISSING => member.may_be_missing = true,
+            MAY_BE_IGNORED => member.may_be_ignored = true,
+            word => member.former_names.push(inverted(word)),
+        }
+    }
+    Some(allowed)
+}
+
+/// A former name must not pass for a removed one.
+fn inverted(name: Name) -> Name {
+    Name(name.0.map(|byte| !byte))
+}
+
+const SEPARATOR: Name = Name([0xff; 4]);
+const MAY_BE_MISSING: Name = Name([0, 0, 0, 1]);
+const MAY_BE_IGNORED: Name = Name([0, 0, 0, 2]);
 
 /// Returns whether a text may appear as a name in errors and logs.
 fn is_name(text: &str) -> bool {

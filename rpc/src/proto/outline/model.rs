@@ -1,8 +1,8 @@
 //! [`Outline`]: the types of one method, without their comments.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::rules::FieldKind;
+use super::{allowed::Allowed, rules::FieldKind};
 
 /// The types that a call of one method can carry. Other fields refer to a type by its index in `types`.
 #[derive(Debug, Default, PartialEq)]
@@ -12,6 +12,8 @@ pub(crate) struct Outline {
     /// Details of typed errors, each with its full name in protobuf.
     pub(crate) errors: Vec<(Name, usize)>,
     pub(crate) types: Vec<Declaration>,
+    /// Index of the declaration and number of each field that is an `Option` within CBOR. The id of the outline does not cover them.
+    pub(crate) serde_options: BTreeSet<(usize, i32)>,
     /// Texts of the names, for error messages. A peer may omit any of them.
     pub(crate) texts: HashMap<Name, String>,
 }
@@ -35,6 +37,8 @@ pub(crate) struct Declaration {
     pub(crate) members: Vec<Member>,
     /// Members that the source declares, but that `#[cfg]` or `#[not_sent]` has removed from this build.
     pub(crate) gated: Vec<Name>,
+    /// The members that allow differences between versions, by their numbers.
+    pub(crate) allowed: BTreeMap<i32, Allowed<Name>>,
 }
 
 impl Declaration {
@@ -42,12 +46,45 @@ impl Declaration {
         let at = self.members.binary_search_by_key(&number, |it| it.number);
         at.ok().map(|at| &self.members[at])
     }
+
+    /// Returns the differences that the member with this number allows.
+    pub(crate) fn allows(&self, number: i32) -> &Allowed<Name> {
+        static NOTHING: Allowed<Name> = Allowed {
+            may_be_missing: false,
+            may_be_ignored: false,
+            former_names: Vec::new(),
+        };
+        self.allowed.get(&number).unwrap_or(&NOTHING)
+    }
+
+    /// Returns whether the message holds the value of a serde type.
+    pub(crate) fn is_cbor(&self) -> bool {
+        self.form == Form::Standard && self.name == Name::of("CborValue")
+    }
+
+    /// Returns whether this is a wrapper of protobuf, such as `StringValue`, whose field has no meaningful name.
+    pub(super) fn is_wrapper(&self) -> bool {
+        let kinds = "Double Float Int64 UInt64 Int32 UInt32 Bool String Bytes".split(' ');
+        kinds
+            .map(|kind| Name::of(&format!("{kind}Value")))
+            .any(|name| name == self.name)
+    }
+
+    /// Returns whether the rules of protobuf for missing and unknown fields are the contract of this type.
+    pub(super) fn follows_protobuf(&self) -> bool {
+        match self.form {
+            Form::Unknown => true,
+            // `Empty` stands for `()`, for a method without arguments and for a variant without data.
+            Form::Imported => !self.members.is_empty() || self.name != Name::of("Empty"),
+            _ => false,
+        }
+    }
 }
 
 /// The kind of a declaration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A type of prost whose `.proto` file is unknown. It is not compared.
+    /// A type that nothing describes, or for which an outline has no room. It is not compared.
     #[default]
     Unknown,
     /// A struct, the arguments of a method, or the fields of a variant.
@@ -56,7 +93,7 @@ pub(crate) enum Form {
     Choice,
     /// An enum without data.
     Numbers,
-    /// A message of a `.proto` file.
+    /// A message or an enum of a `.proto` file.
     Imported,
     /// `Duration` or `Timestamp`, which have the same fields and another meaning.
     Time,
@@ -89,7 +126,7 @@ impl Form {
 pub(crate) struct Member {
     pub(crate) number: i32,
     pub(crate) numbering: Numbering,
-    /// A peer sends only the names that [are compared](Form::compares_name).
+    /// The default if a peer has not sent the name. A member of a `.proto` file has an [imported name](Outline::imported_name).
     pub(crate) name: Name,
     /// `None` for the variants of an enum without data.
     pub(crate) kind: Option<FieldKind>,

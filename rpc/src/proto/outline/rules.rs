@@ -41,14 +41,14 @@ impl<M> Counterpart<M> {
     }
 }
 
-/// The sides that have chosen the number of a field.
+/// The way in which the number of a field was chosen.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chosen {
     Neither,
-    /// A new tag accepts an `Option`, and a number in place of an enum or a `bool`.
-    One,
-    /// Only the rules of protobuf apply, as they do if a side comes from a `.proto` file.
-    Both,
+    /// A tag on either side accepts a number in place of an enum or a `bool`.
+    Tagged,
+    /// A side comes from a `.proto` file, so that only the rules of protobuf apply.
+    Imported,
 }
 
 /// The type of a field, as far as it affects the bytes and their meaning.
@@ -101,7 +101,7 @@ pub enum Nature {
     Required,
     /// The content of a `Json<T>`.
     Json,
-    /// The content of a `Postcard<T>`.
+    /// The content of a `Postcard<T>`, which only peers of 0.1.2 have.
     Postcard,
     /// Each value is sent, and a missing value becomes the nil UUID.
     Uuid,
@@ -191,7 +191,7 @@ impl FieldKind {
         let omitted = |written: ValueKind, read| {
             written
                 .misread_empty(read)
-                .filter(|_| chosen != Chosen::Both)
+                .filter(|_| chosen != Chosen::Imported)
         };
         let part = match (self.cardinality, reader.cardinality) {
             (Cardinality::Map(written), Cardinality::Map(read)) => written
@@ -207,8 +207,8 @@ impl FieldKind {
             .or(part)
             .or_else(|| {
                 cardinality.filter(|it| match it {
-                    Change::Presence => chosen == Chosen::Neither && presence(),
-                    Change::Set => chosen != Chosen::Both,
+                    Change::Presence => chosen != Chosen::Imported && presence(),
+                    Change::Set => chosen != Chosen::Imported,
                     _ => true,
                 })
             })
@@ -266,12 +266,12 @@ impl ValueKind {
             }
             // The text of an identifier is not its bytes.
             Some(Change::Utf8)
-                if chosen != Chosen::Both
+                if chosen != Chosen::Imported
                     && matches!(self.nature, Nature::Uuid | Nature::Required) =>
             {
                 Some(Change::Meaning)
             }
-            None | Some(Change::Utf8) => (chosen != Chosen::Both
+            None | Some(Change::Utf8) => (chosen != Chosen::Imported
                 && content(self) != content(reader))
             .then_some(Change::Meaning),
             change => change,

@@ -7,12 +7,13 @@
 
 #![allow(missing_docs, reason = "only generated code uses these items")]
 
+mod absent;
 mod protobuf;
 mod serde;
 mod traits;
 
-pub(crate) use self::serde::with_absent_fields;
 pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
+pub(crate) use absent::Absent;
 pub use protobuf::{merge, put, take, take_variant};
 pub(crate) use traits::field_functions;
 pub use traits::{Layout, Record, Sink, Source, filled};

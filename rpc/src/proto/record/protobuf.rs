@@ -1,11 +1,10 @@
 //! Records in protobuf.
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 
 use super::{
     super::{
-        DecodeError, Input,
+        DecodeError, Input, Output,
         via::{Put, Via},
     },
     Layout, Record, Sink, Source,
@@ -13,7 +12,7 @@ use super::{
 
 /// Writes all fields of a record.
 #[inline]
-pub fn put<const N: u32, M: Record<N>>(record: &M, out: &mut BytesMut) {
+pub fn put<const N: u32, M: Record<N>>(record: &M, out: &mut Output<'_>) {
     record.emit(out);
 }
 
@@ -56,7 +55,7 @@ pub fn take_variant<const N: u32, M: Record<N>>(
     input.again::<M>(|input| merge(old, input)).map(|()| None)
 }
 
-impl Sink for BytesMut {
+impl Sink for Output<'_> {
     // prost writes this order too.
     #[inline]
     fn is_by_tag(&self) -> bool {

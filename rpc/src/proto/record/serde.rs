@@ -1,8 +1,7 @@
 //! Records in the data model of serde. The result in every format equals that of serde's derives.
 
-use std::{cell::Cell, fmt, marker::PhantomData};
+use std::{fmt, marker::PhantomData};
 
-use bytes::Bytes;
 use serde::{
     Deserializer, Serialize, Serializer,
     de::{Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor},
@@ -11,11 +10,11 @@ use serde::{
 
 use super::{
     super::{
-        decode::Input,
         serial::{Position, Written},
         via::{Put, Sent, Via},
     },
     Layout, Record, Sink, Source,
+    absent::absent,
 };
 
 /// Writes a struct.
@@ -81,33 +80,6 @@ pub fn read_variant<'de, const N: u32, M: Record<N>, A: VariantAccess<'de>>(
     input.struct_variant(M::LAYOUT.fields, RecordVisitor(PhantomData))
 }
 
-thread_local! {
-    static ALLOWS_ABSENT: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs `read`, in which a missing field has the same value as in protobuf. Otherwise it is an error, as with serde's derives.
-pub(crate) fn with_absent_fields<T>(read: impl FnOnce() -> T) -> T {
-    struct Restore(bool);
-
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            ALLOWS_ABSENT.set(self.0);
-        }
-    }
-
-    let _restore = Restore(ALLOWS_ABSENT.replace(true));
-    read()
-}
-
-/// Fills the slot of a missing field, or returns the error.
-#[cold]
-fn absent<T, V: Via<T>, E: Error>(slot: &mut Option<T>, name: &'static str) -> Option<E> {
-    if ALLOWS_ABSENT.get() {
-        *slot = V::absent(&mut Input::new(&Bytes::new())).ok();
-    }
-    slot.is_none().then(|| E::missing_field(name))
-}
-
 /// A format, the position of the next field, and the first error.
 struct Cursor<F, E> {
     format: F,
@@ -125,6 +97,11 @@ impl<F, E> Cursor<F, E> {
             position: 0,
             error: None,
         }
+    }
+
+    /// Returns whether the current field has `#[empty_if_missing]`.
+    fn may_be_missing(&self) -> bool {
+        self.layout.may_be_missing.contains(&(self.position - 1))
     }
 
     /// Returns the name of the next field, unless an error has occurred.
@@ -218,7 +195,7 @@ impl<'de, A: SeqAccess<'de>> Source<'de> for Cursor<List<A>, A::Error> {
         let Some(name) = self.advance() else { return };
         match self.format.0.next_element::<Sent<V, T>>() {
             Ok(Some(field)) => *slot = Some(field.0),
-            Ok(None) => self.error = absent::<T, V, _>(slot, name),
+            Ok(None) => self.error = absent::<T, V, _>(slot, name, self.may_be_missing()),
             Err(error) => self.error = Some(error),
         }
     }
@@ -240,7 +217,10 @@ impl<'de, A: MapAccess<'de>> Source<'de> for Cursor<Map<A>, A::Error> {
         if self.error.is_some() {
             return None;
         }
-        let position = self.format.0.next_key_seed(Position(self.layout.fields));
+        let position = self
+            .format
+            .0
+            .next_key_seed(Position(self.layout.fields, self.layout.former_names));
         let position = position.map_err(|error| self.error = Some(error)).ok()??;
         self.format.1 = self.layout.name_at(position);
         // No field has the tag 0.
@@ -264,7 +244,7 @@ impl<'de, A: MapAccess<'de>> Source<'de> for Cursor<Map<A>, A::Error> {
         if let Some(name) = self.advance()
             && slot.is_none()
         {
-            self.error = absent::<T, V, _>(slot, name);
+            self.error = absent::<T, V, _>(slot, name, self.may_be_missing());
         }
     }
 

@@ -4,6 +4,7 @@ use prost::encoding::WireType;
 
 use super::super::{
     DecodeError, Input,
+    serial::FormerNames,
     via::{Put, Via},
 };
 
@@ -31,6 +32,9 @@ pub struct Layout {
     pub name: &'static str,
     pub fields: &'static [&'static str],
     pub tags: &'static [u32],
+    /// Positions of the fields with `#[empty_if_missing]`.
+    pub may_be_missing: &'static [usize],
+    pub former_names: FormerNames,
 }
 
 impl Layout {

@@ -24,10 +24,11 @@ use super::{
         ValueType, Variant,
     },
 };
+use crate::proto::outline::{ALWAYS_SET, FROM_RUST};
 
 /// Description of a service.
 #[derive(Clone, Debug)]
-pub struct ServiceInfo {
+pub(crate) struct ServiceInfo {
     /// Full name with the package.
     pub name: &'static str,
     /// Doc comment.
@@ -49,7 +50,7 @@ impl ServiceInfo {
 
 /// Description of a method.
 #[derive(Clone, Debug)]
-pub struct MethodInfo {
+pub(crate) struct MethodInfo {
     /// Name.
     pub name: &'static str,
     /// Doc comment.
@@ -68,6 +69,8 @@ pub struct MethodInfo {
     pub server_streaming: bool,
     /// Whether a call can safely be sent twice.
     pub idempotent: bool,
+    /// Whether a call changes nothing on the server.
+    pub no_side_effects: bool,
     /// Whether the method exists only for older clients.
     pub deprecated: bool,
 }
@@ -75,9 +78,7 @@ pub struct MethodInfo {
 impl MethodInfo {
     /// Returns the level of a method that is idempotent.
     fn idempotency(&self) -> IdempotencyLevel {
-        let mut schema = Schema::default();
-        (self.request)(&mut schema);
-        if schema.has_no_side_effects {
+        if self.no_side_effects {
             IdempotencyLevel::NoSideEffects
         } else {
             IdempotencyLevel::Idempotent
@@ -181,6 +182,7 @@ pub(super) fn describe(
         file.entry(entry)?;
     }
     file.externals()?;
+    file.remark(vec![SYNTAX], FROM_RUST);
     let File {
         mut out, locations, ..
     } = file;
@@ -264,7 +266,7 @@ impl File<'_> {
             Body::Enum { numbers, .. } => return self.enumeration(entry, name, numbers),
             Body::Message(fields) => {
                 let path = begin(self)?;
-                self.message(&path, &entry.name, name, fields)
+                self.message(&path, (entry, 0), &entry.name, name, fields)
             }
             Body::Oneof {
                 name: oneof,
@@ -272,7 +274,7 @@ impl File<'_> {
                 ..
             } => {
                 let path = begin(self)?;
-                self.oneof(&path, &entry.name, name, oneof, variants)
+                self.oneof(&path, entry, name, oneof, variants)
             }
         };
         self.out.message_type.push(DescriptorProto {
@@ -312,7 +314,8 @@ impl File<'_> {
                 &format!("{scope}{}", number.name),
                 format!("a variant of {}", entry.rust),
             )?;
-            self.comment_below(&path, &[ENUM_VALUE, at], number.docs);
+            let docs = with_allowed(number.docs, (entry, 0), number.number);
+            self.comment_below(&path, &[ENUM_VALUE, at], &docs);
             values.push(EnumValueDescriptorProto {
                 name: Some(number.name.to_owned()),
                 number: Some(number.number),
@@ -365,10 +368,11 @@ impl File<'_> {
         })
     }
 
-    /// Describes a struct, or a variant with fields.
+    /// Describes a struct, or a variant with fields. `owner` has the type, and the tag of the variant or 0.
     fn message(
         &mut self,
         path: &[i32],
+        owner: (&TypeEntry, u32),
         full_name: &str,
         name: &str,
         fields: &[Field],
@@ -378,7 +382,16 @@ impl File<'_> {
             ..DescriptorProto::default()
         };
         for (field, at) in fields.iter().zip(0..) {
-            self.comment_below(path, &[FIELD, at], field.info.docs);
+            let number = field.info.tag as i32;
+            self.comment_below(
+                path,
+                &[FIELD, at],
+                &with_allowed(field.info.docs, owner, number),
+            );
+            if matches!(field.of, FieldType::Singular(value) if value.is_message() && !value.is_option)
+            {
+                self.remark([path, &[FIELD, at]].concat(), ALWAYS_SET);
+            }
             let (label, value) = match field.of {
                 FieldType::Singular(value) | FieldType::Optional(value) => (Label::Optional, value),
                 FieldType::Repeated(value) => (Label::Repeated, value),
@@ -429,7 +442,7 @@ impl File<'_> {
     fn oneof(
         &mut self,
         path: &[i32],
-        full_name: &str,
+        entry: &TypeEntry,
         name: &str,
         oneof: &str,
         variants: &[Variant],
@@ -444,13 +457,20 @@ impl File<'_> {
         };
         for (variant, at) in variants.iter().zip(0..) {
             let info = variant.info;
-            self.comment_below(path, &[FIELD, at], info.docs);
+            let docs = with_allowed(info.docs, (entry, 0), info.tag as i32);
+            self.comment_below(path, &[FIELD, at], &docs);
             let mut field = match &variant.payload {
                 Payload::Value(value) => self.field(info.field, info.tag, Label::Optional, *value),
                 Payload::Fields(fields) => {
-                    let nested_name = format!("{full_name}.{}", info.name);
+                    let nested_name = format!("{}.{}", entry.name, info.name);
                     let nested_path = [path, &[NESTED, place(out.nested_type.len())]].concat();
-                    let nested = self.message(&nested_path, &nested_name, info.name, fields);
+                    let nested = self.message(
+                        &nested_path,
+                        (entry, info.tag),
+                        &nested_name,
+                        info.name,
+                        fields,
+                    );
                     out.nested_type.push(reserving(nested, info.reserved));
                     FieldDescriptorProto {
                         type_name: Some(format!(".{nested_name}")),
@@ -563,6 +583,16 @@ impl File<'_> {
         Ok(())
     }
 
+    /// Adds a trailing comment, which only the descriptor has.
+    fn remark(&mut self, path: Vec<i32>, text: &str) {
+        self.locations.push(Location {
+            path,
+            span: vec![0, 0, 0],
+            trailing_comments: Some(text.to_owned()),
+            ..Location::default()
+        });
+    }
+
     fn comment_below(&mut self, path: &[i32], below: &[i32], docs: &str) {
         self.comment(&[path, below].concat(), docs);
     }
@@ -588,6 +618,13 @@ impl File<'_> {
             ..Location::default()
         });
     }
+}
+
+/// Returns the doc comment of a member, followed by the differences between versions that the member allows.
+fn with_allowed(docs: &str, (entry, tag): (&TypeEntry, u32), number: i32) -> String {
+    let allowed = entry.allows(tag, number, str::to_owned);
+    let docs = (!docs.is_empty()).then(|| docs.to_owned());
+    Vec::from_iter(docs.into_iter().chain(allowed.lines())).join("\n")
 }
 
 /// Returns the name of the file of a package. For example, `demo.v1` results in `demo/v1/demo.proto`. Each package has a single file with a

@@ -8,7 +8,8 @@
 //! - A method that takes or returns a scalar or nothing gets a message of its own, such as `GreeterGreetRequest { string name = 1; }`. It has the
 //!   same bytes as protobuf's wrapper types, but fields can be added later.
 //! - Types that prost generated are described by the descriptor set of their service (`file_descriptor_set`). If the set declares the service,
-//!   its declaration is the schema, and the trait is checked against it. Without a set, these messages appear without fields.
+//!   its declaration is the schema, and the trait is checked against it. Without a set, these messages appear without fields,
+//!   and `probe` finds their fields for the comparison of schemas.
 //! - The text equals the output of `buf format`. Generated names satisfy the standard rules of `buf lint`. Names chosen by users are kept even if
 //!   they break a rule: `SERVICE_SUFFIX` requires `#[iroh_service(name = "StockService")]`, and `RPC_RESPONSE_STANDARD_NAME` and
 //!   `RPC_REQUEST_RESPONSE_UNIQUE` require one type for each method. `services/proto/buf.yaml` lists the exceptions of our own services.
@@ -18,22 +19,28 @@ mod descriptor_set;
 mod docs;
 mod encoded;
 mod error;
+mod imported;
 mod names;
 mod outlines;
 mod print;
+mod probe;
 mod set;
 mod types;
 mod wellknown;
 
-pub use descriptor::{MethodInfo, ServiceInfo};
+pub(crate) use descriptor::{MethodInfo, ServiceInfo};
 pub use encoded::EncodedFiles;
 pub(crate) use encoded::Originals;
 pub use error::SchemaError;
 pub(crate) use outlines::{outline_of_error, outlines};
 pub use print::print;
+pub(super) use probe::descriptors;
 pub(crate) use set::partition;
-pub use set::{file, file_set, text, texts};
+pub(crate) use set::{file, file_set, text, texts};
+pub(crate) use types::Describe;
 pub use types::{
-    Describe, FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, TypeBody, TypeInfo,
-    ValueType, VariantInfo, VariantPayload,
+    FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, TypeBody, TypeInfo, ValueType,
+    VariantInfo, VariantPayload,
 };
+#[cfg(feature = "transcode")]
+pub(crate) use {imported::Imported, outlines::outline_of_messages};

@@ -2,16 +2,18 @@
 
 use std::{any::TypeId, collections::HashMap, sync::Arc};
 
-use prost_types::{DescriptorProto, FileDescriptorProto, field_descriptor_proto::Type};
+use prost_types::{DescriptorProto, field_descriptor_proto::Type};
 
 use super::{
     descriptor::{MethodInfo, ServiceInfo},
     descriptor_set::DescriptorSet,
+    imported::{Catalog, Imported, catalog},
     types::{Body, Describe, Field, FieldType, Note, Of, Payload, Schema, TypeEntry, ValueType},
     wellknown,
 };
 use crate::proto::outline::{
-    Cardinality, Declaration, FieldKind, Form, Member, Name, Numbering, Outline, ValueKind,
+    Allowed, Cardinality, Declaration, FieldKind, Form, MAX_OUTLINE_BYTES, Member, Name, Numbering,
+    Outline, ValueKind,
 };
 
 /// The outline of a method, and the full name and the Rust type of each detail of its errors.
@@ -19,12 +21,12 @@ pub(crate) type Outlined = (Outline, Vec<(String, TypeId)>);
 
 /// Returns the outlines of all methods of a service.
 pub(crate) fn outlines(service: &ServiceInfo) -> Vec<Outlined> {
-    // Types of prost that an invalid set lacks are unknown, like those of a service without a set.
+    // Types of prost that an invalid set lacks are probed, like those of a service without a set.
     let set = service.file_descriptor_set;
     let set = set.and_then(|it| DescriptorSet::read(service.name, it).ok().map(Arc::new));
     let standard = wellknown::files();
-    let messages = messages(standard.iter().chain(set.iter().flat_map(|it| it.files())));
-    let outline = |method| outline(method, set.clone(), &messages);
+    let catalog = catalog(standard.iter().chain(set.iter().flat_map(|it| it.files())));
+    let outline = |method| outline(method, set.clone(), &catalog);
     service.methods.iter().map(outline).collect()
 }
 
@@ -33,19 +35,37 @@ pub(crate) fn outlines(service: &ServiceInfo) -> Vec<Outlined> {
 pub(crate) fn outline_of_error(detail: Describe, variant: &str) -> Outline {
     let (mut schema, standard) = (Schema::for_outline(), wellknown::files());
     detail(&mut schema);
-    let messages = messages(standard.iter());
-    let mut builder = Builder::new(&schema, &messages);
+    let catalog = catalog(standard.iter());
+    let mut builder = Builder::new(&schema, &catalog);
     builder.outline.request = builder.refer(Source::Proto(""));
     builder.outline.response = builder.refer(Source::OneVariant(schema.last(), variant));
     builder.finish()
 }
 
+/// Returns the outline of a request and a response that a tool has read. Types without room stay unknown.
+#[cfg(feature = "transcode")]
+pub(crate) fn outline_of_messages(
+    [request, response]: [&str; 2],
+    catalog: &Catalog<'_>,
+    room_bytes: usize,
+) -> Outline {
+    let schema = Schema::for_outline();
+    fitted(&[room_bytes], |detailed| {
+        let mut builder = Builder::new(&schema, catalog);
+        (builder.detailed, builder.is_of_tool) = (detailed, true);
+        builder.outline.request = builder.refer(Source::Proto(request));
+        builder.outline.response = builder.refer(Source::Proto(response));
+        builder.finish()
+    })
+}
+
 fn outline(
     method: &MethodInfo,
     set: Option<Arc<DescriptorSet>>,
-    messages: &Messages<'_>,
+    catalog: &Catalog<'_>,
 ) -> Outlined {
     let mut schema = Schema::for_outline();
+    let is_declared = set.as_ref().is_some_and(|it| it.declared().is_some());
     schema.set_descriptor_set(set);
     let describe = |schema: &mut Schema, describe: Describe| (describe(schema), schema.last());
     let request = describe(&mut schema, method.request).1;
@@ -61,36 +81,40 @@ fn outline(
             errors.push((name, index));
         }
     }
-    let mut builder = Builder::new(&schema, messages);
     let argument = method.argument.filter(|_| !method.client_streaming);
-    builder.outline.request = builder.refer(Source::Whole(request, argument.map(|it| it.0)));
-    builder.outline.response = builder.refer(Source::Whole(response, None));
-    for (name, index) in &errors {
-        let error = (Name::of(name), builder.refer(Source::Rust(*index)));
-        builder.outline.errors.push(error);
-    }
+    let outline = fitted(&ROOM_BYTES, |detailed| {
+        let mut builder = Builder::new(&schema, catalog);
+        (builder.detailed, builder.is_declared) = (detailed, is_declared);
+        builder.outline.request = builder.refer(Source::Whole(request, argument.map(|it| it.0)));
+        builder.outline.response = builder.refer(Source::Whole(response, None));
+        for (name, index) in &errors {
+            let error = (Name::of(name), builder.refer(Source::Rust(*index)));
+            builder.outline.errors.push(error);
+        }
+        builder.finish()
+    });
     let errors = errors.into_iter();
     let errors = errors.filter_map(|(name, index)| Some((name, schema.rust_type(index)?)));
-    (builder.finish(), errors.collect())
+    (outline, errors.collect())
 }
 
-/// Messages of `.proto` files by their full names.
-type Messages<'a> = HashMap<String, &'a DescriptorProto>;
-
-fn messages<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Messages<'a> {
-    let mut messages = HashMap::new();
-    files.for_each(|file| index(file.package(), &file.message_type, &mut messages));
-    messages
-}
-
-fn index<'a>(scope: &str, declared: &'a [DescriptorProto], out: &mut Messages<'a>) {
-    for message in declared {
-        let name = [scope, message.name()].join(".");
-        let name = name.trim_start_matches('.');
-        index(name, &message.nested_type, out);
-        out.insert(name.to_owned(), message);
+/// Returns the outline with the most [details](Builder::detailed) that needs no larger room than the one without details.
+///
+/// A server refuses an outline that a transport has no room for, although the types of both sides may be equal.
+fn fitted(room_bytes: &[usize], build: impl Fn(usize) -> Outline) -> Outline {
+    let bytes = |outline: &Outline| outline.encode().structure_bytes;
+    let complete = build(usize::MAX);
+    if bytes(&complete) <= room_bytes[0] {
+        return complete;
     }
+    let least_bytes = bytes(&build(0));
+    let room_bytes = room_bytes.iter().find(|it| **it >= least_bytes);
+    let fits = |it: &usize| room_bytes.is_some_and(|room| bytes(&build(*it)) <= *room);
+    build(Vec::from_iter(1..=complete.types.len()).partition_point(fits))
 }
+
+/// Room for an outline: in a header of gRPC that no server has asked for, in one that a server has asked for, and over iroh.
+const ROOM_BYTES: [usize; 3] = [4800, 10_500, MAX_OUTLINE_BYTES];
 
 /// The origin of a declaration. Numbers are indexes in the schema.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -108,7 +132,15 @@ enum Source<'a> {
 
 struct Builder<'a> {
     schema: &'a Schema,
-    messages: &'a Messages<'a>,
+    catalog: &'a Catalog<'a>,
+    /// The messages within the types of prost that no file describes.
+    probed: HashMap<&'a str, &'a DescriptorProto>,
+    /// Number of declarations that may have details. Details are the names and enums of `.proto` files, and all probed types.
+    detailed: usize,
+    /// Whether a tool has read the types. No server has their id, so each declaration is a detail.
+    is_of_tool: bool,
+    /// Whether a `.proto` file declares the service, and so the number of an only argument.
+    is_declared: bool,
     outline: Outline,
     /// The source of each declaration of the outline.
     sources: Vec<Source<'a>>,
@@ -116,10 +148,14 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(schema: &'a Schema, messages: &'a Messages<'a>) -> Self {
+    fn new(schema: &'a Schema, catalog: &'a Catalog<'a>) -> Self {
         Self {
             schema,
-            messages,
+            catalog,
+            probed: HashMap::new(),
+            detailed: usize::MAX,
+            is_of_tool: false,
+            is_declared: false,
             outline: Outline::default(),
             sources: Vec::new(),
             indexes: HashMap::new(),
@@ -174,9 +210,13 @@ impl<'a> Builder<'a> {
                 form: Form::Struct,
                 members: vec![Member {
                     number: 1,
-                    numbering: argument.map_or(Numbering::Wrapped, |_| Numbering::Order),
+                    numbering: match argument {
+                        None => Numbering::Wrapped,
+                        Some(_) if self.is_declared => Numbering::Chosen,
+                        Some(_) => Numbering::Order,
+                    },
                     name: self.outline.name(argument.unwrap_or("value")),
-                    kind: self.wrapped(index).map(|of| self.kind(of)),
+                    kind: self.wrapped(index).map(|of| self.kind(1, of)),
                 }],
                 ..Declaration::default()
             },
@@ -200,7 +240,7 @@ impl<'a> Builder<'a> {
         let entry = &self.schema.types()[index];
         let (form, members) = match &entry.body {
             Body::Pending | Body::Single(_) => return Declaration::default(),
-            Body::External { import: None } => return Declaration::default(),
+            Body::External { import: None } => return self.probed(index),
             Body::External { .. } => return self.imported(&entry.name),
             Body::Message(fields) => (Form::Struct, self.fields(entry, 0, fields)),
             Body::Oneof { variants, .. } => {
@@ -241,13 +281,24 @@ impl<'a> Builder<'a> {
         (entry, tag): (&TypeEntry, u32),
         members: Vec<Member>,
     ) -> Declaration {
-        let gated = entry.notes.iter().filter_map(|note| match *note {
-            Note::Gated(of, name) if of == tag && form == Form::Numbers => {
-                Some(Name::of(&camel(name)))
+        let spelled = |name: &str| match form {
+            Form::Numbers => camel(name),
+            _ => plain(name).to_owned(),
+        };
+        let hash = |name: &str| Name::of(&spelled(name));
+        for note in entry.notes {
+            if let Note::RenamedFrom(_, _, name) = note {
+                self.outline.name(&spelled(name));
             }
-            Note::Gated(of, name) if of == tag => Some(Name::of(plain(name))),
+        }
+        let gated = entry.notes.iter().filter_map(|note| match *note {
+            Note::Gated(of, name) if of == tag => Some(hash(name)),
             _ => None,
         });
+        let allowed = members
+            .iter()
+            .map(|it| (it.number, entry.allows(tag, it.number, hash)));
+        let allowed = allowed.filter(|it| it.1 != Allowed::default()).collect();
         let (form, name) = if entry.notes.contains(&Note::Standard) {
             // The arguments of a range are compared as its fields.
             (
@@ -264,12 +315,13 @@ impl<'a> Builder<'a> {
             name: self.outline.name(name),
             members,
             gated: gated.collect(),
+            allowed,
         }
     }
 
     fn fields(&mut self, entry: &TypeEntry, tag: u32, fields: &[Field]) -> Vec<Member> {
         let members = fields.iter().map(|Field { info, of }| {
-            let kind = Some(self.kind(*of));
+            let kind = Some(self.kind(info.tag as i32, *of));
             let namesakes = fields
                 .iter()
                 .filter(|it| plain(it.info.name) == plain(info.name));
@@ -306,7 +358,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn kind(&mut self, of: FieldType) -> FieldKind {
+    /// Returns the kind of the field with this number in the next declaration.
+    fn kind(&mut self, number: i32, of: FieldType) -> FieldKind {
+        if of.value().is_option {
+            self.outline
+                .serde_options
+                .insert((self.outline.types.len(), number));
+        }
         let (cardinality, value) = match of {
             FieldType::Singular(value) => (Cardinality::One, value),
             FieldType::Optional(value) => (Cardinality::Optional, value),
@@ -329,40 +387,50 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Returns the declaration of a message of a `.proto` file. Its enums are unknown, because no rule concerns their values.
+    /// Returns the declaration of a type of prost that no file describes.
+    fn probed(&mut self, index: usize) -> Declaration {
+        let derive = self.schema.probes.get(&index);
+        let messages = derive.map_or(&[][..], |derive| derive());
+        self.probed
+            .extend(messages.iter().map(|(name, message)| (&name[..], message)));
+        self.imported(messages.first().map_or("", |it| &it.0))
+    }
+
+    /// Returns the declaration of a message or an enum of a `.proto` file.
     fn imported(&mut self, full_name: &str) -> Declaration {
-        let messages = self.messages;
-        let find = |name: &str| messages.get(name.trim_start_matches('.')).copied();
-        let Some(message) = find(full_name) else {
+        let probed = self.probed.get(full_name).copied();
+        let has_details = self.outline.types.len() < self.detailed;
+        let found = self.find(full_name).filter(|it| {
+            has_details
+                || matches!(it, Imported::Message(_)) && probed.is_none() && !self.is_of_tool
+        });
+        let Some(found) = found else {
             return Declaration::default();
         };
-        let members = message.field.iter().map(|field| {
-            let is_entry =
-                |it: &&DescriptorProto| it.options.as_ref().is_some_and(|it| it.map_entry());
-            let entry = find(field.type_name())
-                .filter(is_entry)
-                .map(|it| &it.field[..]);
-            let mut kind = FieldKind::of(field, entry);
-            if kind.value.is_declared() {
-                let holder = entry.and_then(<[_]>::last).unwrap_or(field);
-                kind.value.declaration = self.refer(Source::Proto(holder.type_name()));
-            }
-            Member {
-                number: field.number(),
-                numbering: Numbering::Chosen,
-                name: self.outline.name(field.name()),
-                kind: Some(kind),
-            }
+        let mut parts = found.parts(|name| self.find(name));
+        // A tool has turned the delimited fields of editions into groups, which a server's set calls messages.
+        parts.retain(|it| {
+            !self.is_of_tool || it.kind.is_none_or(|it| it.value.proto != Type::Group)
         });
-        Declaration {
-            members: members.collect(),
-            form: match full_name.trim_start_matches('.') {
-                "google.protobuf.Duration" | "google.protobuf.Timestamp" => Form::Time,
-                _ => Form::Imported,
-            },
-            name: self.outline.name(message.name()),
-            gated: Vec::new(),
+        for part in &mut parts {
+            if let Some(kind) = part.kind.as_mut().filter(|it| it.value.is_declared()) {
+                kind.value.declaration = self.refer(Source::Proto(part.type_name));
+            }
+            if !has_details {
+                part.name = "";
+            }
         }
+        let form = match full_name.trim_start_matches('.') {
+            "google.protobuf.Duration" | "google.protobuf.Timestamp" => Form::Time,
+            _ if probed.is_some_and(wellknown::is_time) => Form::Time,
+            _ => Form::Imported,
+        };
+        found.declare(form, &parts, &mut self.outline)
+    }
+
+    fn find(&self, full_name: &str) -> Option<Imported<'a>> {
+        let declared = self.catalog.get(full_name.trim_start_matches('.')).copied();
+        declared.or_else(|| self.probed.get(full_name).map(|it| Imported::Message(it)))
     }
 }
 

@@ -13,7 +13,7 @@ use super::descriptor::{
     ENUM, ENUM_VALUE, FIELD, MESSAGE, METHOD, NESTED, NESTED_ENUM, SERVICE, SYNTAX,
 };
 
-/// Returns the text of a proto3 file, as described by [`file`](super::file).
+/// Returns the text of a proto3 file from its descriptor.
 #[must_use]
 pub fn print(file: &FileDescriptorProto) -> String {
     let mut printer = Printer {

@@ -20,7 +20,7 @@ use super::{
 ///
 /// # Errors
 /// Fails if two types have the same name, or if the descriptor set does not match the service.
-pub fn file(service: &ServiceInfo) -> Result<FileDescriptorProto, SchemaError> {
+pub(crate) fn file(service: &ServiceInfo) -> Result<FileDescriptorProto, SchemaError> {
     let service = Service::of(service)?;
     match service.declared() {
         Some(file) => Ok(file.clone()),
@@ -32,7 +32,7 @@ pub fn file(service: &ServiceInfo) -> Result<FileDescriptorProto, SchemaError> {
 ///
 /// # Errors
 /// Returns the same errors as [`file()`]. Also fails if an existing `.proto` file declares the service.
-pub fn text(service: &ServiceInfo) -> Result<String, SchemaError> {
+pub(crate) fn text(service: &ServiceInfo) -> Result<String, SchemaError> {
     let service = Service::of(service)?;
     match service.declared() {
         Some(file) => Err(SchemaError::descriptor_set(
@@ -51,7 +51,7 @@ pub fn text(service: &ServiceInfo) -> Result<String, SchemaError> {
 ///
 /// # Errors
 /// Returns the same errors as [`file()`]. Also fails if prost generated a type from an unknown `.proto` file.
-pub fn texts(services: &[ServiceInfo]) -> Result<Vec<(String, String)>, SchemaError> {
+pub(crate) fn texts(services: &[ServiceInfo]) -> Result<Vec<(String, String)>, SchemaError> {
     packages(services)?
         .iter()
         .map(|services| describe_package(services, Unknown::Refused))
@@ -63,7 +63,7 @@ pub fn texts(services: &[ServiceInfo]) -> Result<Vec<(String, String)>, SchemaEr
 ///
 /// # Errors
 /// Returns the same errors as [`file()`]. Also fails if two different files have the same name.
-pub fn file_set(services: &[ServiceInfo]) -> Result<FileDescriptorSet, SchemaError> {
+pub(crate) fn file_set(services: &[ServiceInfo]) -> Result<FileDescriptorSet, SchemaError> {
     let mut set = FileDescriptorSet::default();
     for info in services {
         let service = Service::of(info)?;

@@ -5,17 +5,24 @@ use std::{
     any::{TypeId, type_name},
     borrow::Cow,
     collections::HashMap,
+    fmt::Debug,
     sync::Arc,
 };
 
 use bytes::Bytes;
 use prost_types::field_descriptor_proto::Type;
 
-use super::{descriptor_set::DescriptorSet, error::SchemaError, names, wellknown};
-use crate::proto::outline::Nature;
+use super::{
+    descriptor_set::DescriptorSet,
+    error::SchemaError,
+    names,
+    probe::{self, Derive},
+    wellknown,
+};
+use crate::proto::outline::{Allowed, Nature};
 
 /// Describes a message type to a schema, and returns its full name.
-pub type Describe = fn(&mut Schema) -> String;
+pub(crate) type Describe = fn(&mut Schema) -> String;
 
 /// Message types of a service, in the order in which they were found.
 #[derive(Debug, Default)]
@@ -28,10 +35,10 @@ pub struct Schema {
     /// Descriptor set in which types of prost are looked up, and the error for the first type that was not found.
     descriptors: Option<Arc<DescriptorSet>>,
     missing: Option<SchemaError>,
+    /// The types of prost by their indexes, for those that no `.proto` file describes.
+    pub(super) probes: HashMap<usize, Derive>,
     /// Whether lists that protobuf declares alike, such as a `Vec` and a set, get different messages.
     separates_lists: bool,
-    /// Whether the request of a method without side effects was described.
-    pub(crate) has_no_side_effects: bool,
     /// Package and description of each error detail that the response of a method has named.
     pub(crate) errors: Vec<(&'static str, Describe)>,
 }
@@ -44,6 +51,12 @@ pub enum Note {
     Chosen(u32, i32),
     /// `#[cfg]` or `#[not_sent]` has removed the member with this name.
     Gated(u32, &'static str),
+    /// The field with this number has `#[empty_if_missing]`.
+    EmptyIfMissing(u32, i32),
+    /// The field with this number has `#[ignorable]`.
+    Ignorable(u32, i32),
+    /// The member with this number has this name in `#[renamed_from(..)]`.
+    RenamedFrom(u32, i32, &'static str),
     /// The fields have no names in Rust.
     Tuple(u32),
     /// The type has parameters, so that each use is a message of its own.
@@ -301,6 +314,8 @@ pub struct ValueType {
     pub(super) of: Of,
     pub(super) nature: Nature,
     pub(super) is_in_set: bool,
+    /// Whether a value in CBOR is an `Option`, which its type in protobuf does not show.
+    pub(super) is_option: bool,
 }
 
 /// Details of a value's type, in addition to its protobuf type.
@@ -320,6 +335,7 @@ impl ValueType {
             of: Of::Scalar(rust),
             nature: Nature::Checked,
             is_in_set: false,
+            is_option: false,
         }
     }
 
@@ -330,6 +346,12 @@ impl ValueType {
     /// Marks the element of a list that drops duplicates.
     pub(crate) const fn in_set(mut self) -> Self {
         self.is_in_set = true;
+        self
+    }
+
+    /// Marks the message around a value in CBOR whose Rust type is `T`.
+    pub(crate) fn of_serde<T>(mut self) -> Self {
+        self.is_option = type_name::<T>().starts_with("core::option::Option<");
         self
     }
 
@@ -345,6 +367,7 @@ impl ValueType {
             of: Of::Named(place),
             nature: Nature::Checked,
             is_in_set: false,
+            is_option: false,
         }
     }
 }
@@ -367,6 +390,19 @@ impl TypeEntry {
     /// Returns whether this is the message that holds a list, a map or an `Option` where protobuf allows only a single value.
     pub(super) fn is_wrapper(&self) -> bool {
         self.rust == WRAPPER
+    }
+
+    /// Returns the differences that a member allows. `tag` is that of its variant, or 0. `name` converts a former name.
+    pub(super) fn allows<N>(&self, tag: u32, number: i32, name: impl Fn(&str) -> N) -> Allowed<N> {
+        let former_names = self.notes.iter().filter_map(|note| match *note {
+            Note::RenamedFrom(of, at, former) if (of, at) == (tag, number) => Some(name(former)),
+            _ => None,
+        });
+        Allowed {
+            may_be_missing: self.notes.contains(&Note::EmptyIfMissing(tag, number)),
+            may_be_ignored: self.notes.contains(&Note::Ignorable(tag, number)),
+            former_names: former_names.collect(),
+        }
     }
 }
 
@@ -649,7 +685,13 @@ impl Schema {
     }
 
     /// Declares a type that prost generated. Scalars of prost are declared as protobuf's wrapper types.
-    pub(crate) fn prost<T: 'static>(&mut self) -> ValueType {
+    pub(crate) fn prost<T: prost::Message + Default + Debug + 'static>(&mut self) -> ValueType {
+        let declared = self.find_prost::<T>();
+        self.probes.insert(self.last, probe::descriptors::<T>);
+        declared
+    }
+
+    fn find_prost<T: 'static>(&mut self) -> ValueType {
         let wrappers = [
             (type_name::<bool>(), "BoolValue"),
             (type_name::<i32>(), "Int32Value"),
@@ -777,7 +819,7 @@ impl Schema {
                     out.push_str(&format!("enum {} other at {unknown}", braces(numbers)));
                 }
                 Body::External { .. } if opaque.contains(&Some(place)) => out.push_str("opaque"),
-                // The releases have named a box after the end of its path.
+                // A box is named after the end of its path. Fingerprints and `.proto` files depend on that name.
                 Body::External { .. } if unboxed(&entry.rust) != entry.rust => {
                     out.extend(entry.rust.rsplit("::").next())
                 }

@@ -10,7 +10,6 @@ use std::{
     str::FromStr,
 };
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use prost_types::field_descriptor_proto::Type;
 use serde::{Deserializer, Serializer, de, ser};
@@ -19,9 +18,7 @@ use uuid::Uuid;
 #[cfg(any(feature = "chrono", feature = "jiff"))]
 use super::time::UnixTime;
 use crate::proto::{
-    DecodeError, Input, Schema, Value, ValueType,
-    encode::{nested, refuse},
-    outline::Nature,
+    DecodeError, Input, Output, Schema, Value, ValueType, encode::refuse, outline::Nature,
 };
 
 /// Type whose text is sent.
@@ -49,10 +46,10 @@ macro_rules! text {
                 false
             }
 
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 refuse_flow(self);
                 // Writing to a buffer cannot fail.
-                nested(out, |out| {
+                out.nested(|out| {
                     let _ = write!(out, "{self}");
                 });
             }
@@ -145,7 +142,7 @@ macro_rules! converted {
                 false
             }
 
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 let $value = self;
                 match $to {
                     Ok(sent) => Value::put(&sent, out),

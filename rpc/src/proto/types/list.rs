@@ -6,7 +6,7 @@ use std::{
     mem,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::encoding::{WireType, encoded_len_varint, key_len};
 use serde::{Deserializer, Serializer, de::Error as _};
 
@@ -15,18 +15,17 @@ use super::{
     wrapped,
 };
 use crate::proto::{
-    DecodeError, FieldType, Input, Schema, ValueType,
+    DecodeError, FieldType, Input, Output, Schema, ValueType,
     collection::{Map, deserialize_list, deserialize_map, is_own},
-    encode::{key, nested, slice},
+    encode::{key, slice},
     field::{Plain, Present, Value},
-    length::announce,
     outline::Nature,
     via::{ONLY_TAG, Put, Sent, Via},
 };
 
 impl<T: Value> Put<[T]> for Plain {
     #[inline]
-    fn put(values: &[T], tag: u32, out: &mut BytesMut) {
+    fn put(values: &[T], tag: u32, out: &mut Output<'_>) {
         if !T::IS_BYTE {
             put_all(values.iter(), tag, out);
         } else if !values.is_empty() {
@@ -46,11 +45,11 @@ impl<T: Value> Put<[T]> for Plain {
 
 /// Writes a slice as a single value.
 #[inline]
-pub(super) fn put_slice<T: Value>(values: &[T], out: &mut BytesMut) {
+pub(super) fn put_slice<T: Value>(values: &[T], out: &mut Output<'_>) {
     if T::IS_BYTE {
         return slice(T::bytes_of(values), out);
     }
-    nested(out, |out| put_all(values.iter(), ONLY_TAG, out));
+    out.nested(|out| put_all(values.iter(), ONLY_TAG, out));
 }
 
 /// Implements the functions of [`Value`] that vectors and arrays share.
@@ -65,7 +64,7 @@ macro_rules! written_as_slice {
         }
 
         #[inline]
-        fn put(&self, out: &mut BytesMut) {
+        fn put(&self, out: &mut Output<'_>) {
             put_slice(self, out);
         }
 
@@ -104,7 +103,7 @@ impl<T: Value> Value for Vec<T> {
     }
 
     #[inline]
-    fn put_as_field(values: &Self, tag: u32, out: &mut BytesMut) {
+    fn put_as_field(values: &Self, tag: u32, out: &mut Output<'_>) {
         <Plain as Put<[T]>>::put(values, tag, out);
     }
 
@@ -209,7 +208,7 @@ macro_rules! list {
         }
 
         impl<$($generics)+> Put<$list> for Elements {
-            fn put(list: &$list, tag: u32, out: &mut BytesMut) {
+            fn put(list: &$list, tag: u32, out: &mut Output<'_>) {
                 put_all(list.iter(), tag, out);
             }
 
@@ -265,16 +264,16 @@ fn array<T, const N: usize>(values: Vec<T>) -> Result<[T; N], String> {
 fn put_all<'a, T: Value>(
     values: impl ExactSizeIterator<Item = &'a T> + Clone,
     tag: u32,
-    out: &mut BytesMut,
+    out: &mut Output<'_>,
 ) {
     let min_bytes: usize = values.clone().map(T::min_put_bytes).sum();
     if T::WIRE == WireType::LengthDelimited {
-        announce(min_bytes + values.len() * key_len(tag), out);
+        out.announce(min_bytes + values.len() * key_len(tag));
         values.for_each(|value| value.put_always(tag, out));
     } else if values.len() > 0 {
         key(tag, WireType::LengthDelimited, out);
-        nested(out, |out| {
-            announce(min_bytes, out);
+        out.nested(|out| {
+            out.announce(min_bytes);
             values.for_each(|value| value.put(out));
         });
     }

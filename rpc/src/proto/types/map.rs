@@ -6,15 +6,13 @@ use std::{
     marker::PhantomData,
 };
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserializer, Serializer};
 
 use super::wrapped;
 use crate::proto::{
-    DecodeError, FieldType, Input, Schema, Value, ValueType,
+    DecodeError, FieldType, Input, Output, Schema, Value, ValueType,
     collection::{Map, deserialize_map},
-    encode::nested,
     field::{Present, put_nested},
     via::{ONLY_TAG, Put, Sent, Via},
 };
@@ -30,7 +28,7 @@ macro_rules! map {
         }
 
         impl<T, V: Via<T>, $($generics)+> Put<$map> for Entries<V> {
-            fn put(map: &$map, tag: u32, out: &mut BytesMut) {
+            fn put(map: &$map, tag: u32, out: &mut Output<'_>) {
                 for (key, value) in map {
                     put_nested(tag, out, |out| put_entry::<K, T, V>(key, value, out));
                 }
@@ -79,7 +77,7 @@ map!(HashMap<K, T, H>, K: Value + Eq + Hash, H: BuildHasher + Default + Send + '
 map!(BTreeMap<K, T>, K: Value + Ord);
 
 /// Writes an entry like prost. Default values and empty messages are omitted.
-fn put_entry<K: Value, T, V: Via<T>>(key: &K, value: &T, out: &mut BytesMut) {
+fn put_entry<K: Value, T, V: Via<T>>(key: &K, value: &T, out: &mut Output<'_>) {
     if !key.is_default() {
         key.put_always(1, out);
     }

@@ -11,6 +11,6 @@ mod ticket;
 mod time;
 mod wrapped;
 
-pub use map::Entries;
-pub use option::Optional;
+pub(crate) use map::Entries;
+pub(crate) use option::Optional;
 pub(crate) use scalar::{SLICE, SLICED, cast};

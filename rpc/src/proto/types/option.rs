@@ -2,14 +2,12 @@
 
 use std::marker::PhantomData;
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserialize, Deserializer, Serializer};
 
 use super::wrapped;
 use crate::proto::{
-    DecodeError, FieldType, Input, Schema, Value, ValueType,
-    encode::nested,
+    DecodeError, FieldType, Input, Output, Schema, Value, ValueType,
     field::Present,
     via::{ONLY_TAG, Put, Sent, Via},
 };
@@ -24,7 +22,7 @@ pub struct Optional<V>(PhantomData<V>);
 
 impl<T, V: Put<T>> Put<Option<T>> for Optional<V> {
     #[inline]
-    fn put(value: &Option<T>, tag: u32, out: &mut BytesMut) {
+    fn put(value: &Option<T>, tag: u32, out: &mut Output<'_>) {
         if let Some(value) = value {
             V::put(value, tag, out);
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{foreign::NOT_UTF8, list::put_slice};
 use crate::proto::{
-    DecodeError, FieldType, Input, MEMORY_FACTOR, Schema, Value, ValueType,
+    DecodeError, FieldType, Input, Output, Schema, Value, ValueType,
     encode::{key, refuse, slice},
     field::{Plain, Present},
     via::{Put, Sent},
@@ -29,7 +29,7 @@ macro_rules! pointer {
             }
 
             #[inline]
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 T::put(self, out);
             }
 
@@ -89,7 +89,7 @@ macro_rules! unsized_pointers {
                 $is_default(&**self)
             }
 
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 $put(self, out);
             }
 
@@ -104,7 +104,7 @@ macro_rules! unsized_pointers {
                 Ok(())
             }
 
-            fn put_as_field(value: &Self, tag: u32, out: &mut BytesMut) {
+            fn put_as_field(value: &Self, tag: u32, out: &mut Output<'_>) {
                 <Plain as Put<$target>>::put(value, tag, out);
             }
 
@@ -146,7 +146,7 @@ unsized_pointers!([T], Vec<T>, put_slice, <[T]>::is_empty;
     [T: Value] Box<[T]>, [T: Value + Sync] Arc<[T]>, [T: Value + Clone + Sync] Cow<'static, [T]>);
 
 impl Put<str> for Plain {
-    fn put(text: &str, tag: u32, out: &mut BytesMut) {
+    fn put(text: &str, tag: u32, out: &mut Output<'_>) {
         <Self as Put<[u8]>>::put(text.as_bytes(), tag, out);
     }
 
@@ -156,7 +156,7 @@ impl Put<str> for Plain {
 }
 
 impl Put<Path> for Plain {
-    fn put(path: &Path, tag: u32, out: &mut BytesMut) {
+    fn put(path: &Path, tag: u32, out: &mut Output<'_>) {
         key(tag, WireType::LengthDelimited, out);
         put_path(path, out);
     }
@@ -166,11 +166,11 @@ impl Put<Path> for Plain {
     }
 }
 
-fn put_str(text: &str, out: &mut BytesMut) {
+fn put_str(text: &str, out: &mut Output<'_>) {
     slice(text.as_bytes(), out);
 }
 
-fn put_path(path: &Path, out: &mut BytesMut) {
+fn put_path(path: &Path, out: &mut Output<'_>) {
     match path.to_str() {
         Some(text) => put_str(text, out),
         None => refuse(NOT_UTF8),
@@ -193,9 +193,12 @@ fn extended<O: Value>(
 #[cold]
 fn copy<O: Value>(old: &impl Value, input: &mut Input<'_>) -> Result<O, DecodeError> {
     let mut encoded = BytesMut::new();
-    old.put(&mut encoded);
+    old.put(&mut Output::new(&mut encoded));
     input
         .budget()
-        .charge(encoded.len().saturating_mul(MEMORY_FACTOR))?;
+        .charge(encoded.len().saturating_mul(COPY_FACTOR))?;
     input.beside(&encoded.freeze(), O::take)
 }
+
+/// Charge for each encoded byte of a list that is copied.
+const COPY_FACTOR: usize = 32;

@@ -2,14 +2,14 @@
 
 use std::{any::Any, cell::Cell, fmt::Write as _};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use prost::encoding::{WireType, encoded_len_varint};
 use prost_types::field_descriptor_proto::Type;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::proto::{
-    DecodeError, Input, Schema, Value, ValueType,
-    encode::{nested, slice, varint},
+    DecodeError, Input, Output, Schema, Value, ValueType,
+    encode::{slice, varint},
     outline::Nature,
 };
 
@@ -29,7 +29,7 @@ macro_rules! scalar {
             }
 
             #[inline]
-            fn put(&self, $out: &mut BytesMut) {
+            fn put(&self, $out: &mut Output<'_>) {
                 let $value = *self;
                 $put
             }
@@ -116,8 +116,8 @@ scalar!(u128, String, LengthDelimited, "u128",
     put(value, out) put_digits(&value, out),
     take(input) take_digits(input), nature Digits);
 
-fn put_digits(number: &dyn std::fmt::Display, out: &mut BytesMut) {
-    nested(out, |out| {
+fn put_digits(number: &dyn std::fmt::Display, out: &mut Output<'_>) {
+    out.nested(|out| {
         // Writing to a buffer cannot fail.
         let _ = write!(out, "{number}");
     });
@@ -172,7 +172,7 @@ macro_rules! delimited {
             }
 
             #[inline]
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 let $value = self;
                 slice($as_slice, out);
             }
@@ -321,7 +321,7 @@ impl Value for () {
     }
 
     #[inline]
-    fn put(&self, out: &mut BytesMut) {
+    fn put(&self, out: &mut Output<'_>) {
         out.put_u8(0);
     }
 

@@ -6,13 +6,12 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use bytes::BytesMut;
 use prost::encoding::WireType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use crate::proto::{
-    DecodeError, Input, Schema, Value, ValueType,
-    encode::{key, nested, refuse, varint},
+    DecodeError, Input, Output, Schema, Value, ValueType,
+    encode::{key, refuse, varint},
 };
 
 /// Common wire format of both types: `int64 seconds = 1; int32 nanos = 2;`.
@@ -23,8 +22,8 @@ struct Parts {
 }
 
 impl Parts {
-    fn put(self, out: &mut BytesMut) {
-        nested(out, |out| {
+    fn put(self, out: &mut Output<'_>) {
+        out.nested(|out| {
             if self.seconds != 0 {
                 key(1, WireType::Varint, out);
                 varint(self.seconds as u64, out);
@@ -148,7 +147,7 @@ macro_rules! time {
                 false
             }
 
-            fn put(&self, out: &mut BytesMut) {
+            fn put(&self, out: &mut Output<'_>) {
                 let parts = Parts::from(*self);
                 if !$range.contains(&parts.seconds) {
                     refuse($says);
@@ -257,6 +256,8 @@ const TIMESTAMP_RANGE: &str = "a time is outside the years 1 to 9999 that google
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use bytes::Bytes;
 
     use super::*;

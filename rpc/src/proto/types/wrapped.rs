@@ -39,8 +39,8 @@ macro_rules! container {
             self.$is_empty()
         }
 
-        fn put(&self, out: &mut BytesMut) {
-            nested(out, |out| Self::put_as_field(self, ONLY_TAG, out));
+        fn put(&self, out: &mut Output<'_>) {
+            out.nested(|out| Self::put_as_field(self, ONLY_TAG, out));
         }
 
         fn take(input: &mut Input<'_>) -> Result<Self, DecodeError> {
@@ -57,7 +57,7 @@ macro_rules! container {
         }
 
         #[inline]
-        fn put_as_field(value: &Self, tag: u32, out: &mut BytesMut) {
+        fn put_as_field(value: &Self, tag: u32, out: &mut Output<'_>) {
             <$via as Put<Self>>::put(value, tag, out);
         }
 

@@ -1,51 +1,43 @@
-//! [`ConfigError`]: all mistakes in a configuration.
+//! [`ConfigError`]: a mistake in a configuration.
 
-use std::{error::Error, fmt};
+use std::{error::Error, fmt, path::Path};
 
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::runner::server::BindError;
 use crate::status::OneLine;
 
-/// All mistakes in a configuration. Each is displayed on a line of its own, with the key, the value and the allowed values. Line breaks
-/// within a value are escaped.
+/// The first mistake in a configuration. It is displayed as one line, with the key and the allowed values. A mistake in a single value
+/// also names its line in the file, or its environment variable.
 #[derive(Clone, PartialEq, Eq)]
-pub struct ConfigError(pub(super) Vec<Mistake>);
-
-/// A single mistake in a configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Mistake {
-    /// Location of the setting: a file and a line, or the name of an environment variable.
-    pub(super) origin: String,
-    /// The affected setting as `key = value`, or another description of the affected item.
-    pub(super) what: String,
-    /// Explanation of the mistake, and the allowed values.
-    pub(super) why: String,
-}
+pub struct ConfigError(String);
 
 impl ConfigError {
-    pub(super) fn one(
-        origin: impl Into<String>,
-        what: impl Into<String>,
-        why: impl Into<String>,
-    ) -> Self {
-        Self(vec![Mistake {
-            origin: origin.into(),
-            what: what.into(),
-            why: why.into(),
-        }])
+    /// `what` names the setting, and `why` explains the mistake.
+    pub(super) fn new(what: impl fmt::Display, why: impl fmt::Display) -> Self {
+        Self(format!("{what}: {why}"))
+    }
+
+    /// Reports a mistake in the file that the setting `key` names.
+    pub(super) fn in_file(key: &str, path: &Path, why: impl fmt::Display) -> Self {
+        Self::new(format!("{key} = {path:?}"), why)
+    }
+
+    pub(super) fn unreadable(key: &str, path: &Path, error: &std::io::Error) -> Self {
+        Self::in_file(key, path, format!("it cannot be read: {error}"))
+    }
+
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(super) fn not_bound(BindError { key, status }: BindError) -> Self {
+        match key {
+            Some(key) => Self::new(key, status.message()),
+            None => Self(status.message().to_owned()),
+        }
     }
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, Mistake { origin, what, why }) in self.0.iter().enumerate() {
-            if at > 0 {
-                f.write_str("\n")?;
-            }
-            if !origin.is_empty() {
-                write!(f, "{}: ", OneLine(origin))?;
-            }
-            write!(f, "{}: {}", OneLine(what), OneLine(why))?;
-        }
-        Ok(())
+        write!(f, "{}", OneLine(&self.0))
     }
 }
 

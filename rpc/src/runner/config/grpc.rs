@@ -1,45 +1,22 @@
-//! [`GrpcSettings`]: the gRPC section of a configuration.
+//! The section `grpc`.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-use super::section::{ADDRESS, FILE, Section};
+use serde::Deserialize;
+
+use super::value::{Number, Parsed, Setting};
+#[cfg(feature = "grpc")]
+use super::{error::ConfigError, value::replace};
 use crate::size_limits::SizeLimits;
-
-/// Settings of the gRPC server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GrpcSettings {
-    /// Address on which connections are accepted.
-    pub listen: SocketAddr,
-    /// Encoding with which responses are compressed for clients that accept it. Responses are not compressed by default.
-    pub compression: Option<Compression>,
-    /// Web origins whose pages may call with gRPC-Web. `None` disables gRPC-Web.
-    pub web_origins: Option<WebOrigins>,
-    /// TLS certificates. TLS is disabled by default.
-    pub tls: Option<TlsSettings>,
-    /// Limits of the server.
-    pub limits: GrpcLimits,
-}
-
-/// Encoding with which responses are compressed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compression {
-    /// `gzip`, which all gRPC libraries support.
-    Gzip,
-    /// `zstd`, which is faster and produces smaller messages. Both sides must support it.
-    Zstd,
-}
-
-/// Web origins whose pages may call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WebOrigins {
-    /// All origins.
-    Any,
-    /// Only these origins.
-    Only(Vec<String>),
-}
+#[cfg(feature = "grpc")]
+use crate::{
+    server::Router,
+    transport::grpc::{GrpcConfig, GrpcServer, KeepAlive},
+};
 
 /// Certificates of a gRPC server, as files in PEM format.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section")]
 pub struct TlsSettings {
     /// Certificate of the server, followed by its intermediate certificates.
     pub certificate_file: PathBuf,
@@ -49,110 +26,237 @@ pub struct TlsSettings {
     pub client_authorities_file: Option<PathBuf>,
 }
 
-/// Limits of a gRPC server. They correspond to the fields of `GrpcConfig`, whose defaults apply where a field is `None`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GrpcLimits {
-    /// Maximum number of concurrent connections. The default is 16,384.
-    pub max_connections: Option<usize>,
-    /// Maximum number of concurrent connections from one address. The default is 8192.
-    pub max_connections_per_address: Option<usize>,
-    /// Maximum number of concurrent connections from clients with the same certificate. The default is 8192.
-    pub max_connections_per_identity: Option<usize>,
-    /// Maximum number of concurrent handshakes. The default is 1024.
-    pub max_handshakes: Option<usize>,
-    /// Maximum number of concurrent handshakes with one address. The default is 256.
-    pub max_handshakes_per_address: Option<usize>,
-    /// Maximum duration of a handshake. The default is 10 seconds.
-    pub handshake_timeout: Option<Duration>,
-    /// Maximum number of calls in flight, over all connections. The default is 65,536.
-    pub max_calls: Option<usize>,
-    /// Maximum number of calls in flight on one connection. The default is 4096.
-    pub max_calls_per_connection: Option<u32>,
-    /// Maximum size of a request message, in bytes. The default is 10 MiB.
-    pub max_message_bytes: Option<usize>,
-    /// Maximum memory for requests that have not arrived completely, in bytes, over all connections. The default is 1000 MiB.
-    pub max_inbound_bytes: Option<usize>,
-    /// Interval of keep-alive pings to clients. The default is 20 seconds.
-    pub keep_alive: Option<Duration>,
-    /// Maximum time that a client may take to answer a ping. The default is 75 seconds, or 10 seconds if [`keep_alive`](Self::keep_alive)
-    /// is set.
-    pub keep_alive_timeout: Option<Duration>,
-}
+#[cfg(feature = "grpc-tls")]
+impl TlsSettings {
+    /// Reads the files. A server with the result uses renewed files without a restart.
+    fn read(&self) -> Result<crate::transport::grpc::ServerTls, ConfigError> {
+        use crate::{
+            platform::{key_file, small_file},
+            transport::grpc::ServerTls,
+        };
 
-/// Reads the section. Returns `None` if the section is empty and gRPC is not served.
-pub(super) fn grpc(mut section: Section<'_>, is_served: bool) -> Option<GrpcSettings> {
-    if section.is_empty() && !is_served {
-        return None;
+        let read = |key, path: &std::path::Path| {
+            small_file::read(path).map_err(|error| ConfigError::unreadable(key, path, &error))
+        };
+        let certificates = read("grpc.tls.certificate_file", &self.certificate_file)?;
+        let key = read("grpc.tls.key_file", &self.key_file)?;
+        let tls = match &self.client_authorities_file {
+            Some(path) => {
+                let authorities = read("grpc.tls.client_authorities_file", path)?;
+                ServerTls::mutual(&certificates, &key, &authorities)
+                    .map(|tls| tls.following(path.clone(), authorities))
+            }
+            None => ServerTls::new(&certificates, &key),
+        };
+        let tls = tls.and_then(|tls| tls.certificate_files(&self.certificate_file, &self.key_file));
+        let tls = tls.map_err(|status| ConfigError::new("grpc.tls", status.message()))?;
+        key_file::check(&self.key_file)
+            .map_err(|why| ConfigError::in_file("grpc.tls.key_file", &self.key_file, why))?;
+        Ok(tls)
     }
-    let listen = section.needed("listen", ADDRESS);
-    let compression = section.one_of(
-        "compression",
-        &[
-            ("gzip", Some(Compression::Gzip)),
-            ("zstd", Some(Compression::Zstd)),
-            ("none", None),
-        ],
-    );
-    let web_origins = section.setting("web_origins", WEB_ORIGINS, web_origins);
-    let tls = tls(section.section("tls"));
-    let limits = limits(section.section("limits"));
-    section.finish();
-    Some(GrpcSettings {
-        listen: listen?,
-        compression: compression.flatten(),
-        web_origins,
-        tls,
-        limits,
-    })
 }
 
-fn tls(mut section: Section<'_>) -> Option<TlsSettings> {
-    if section.is_empty() {
-        return None;
+/// The section `grpc`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a section")]
+pub(super) struct GrpcSection {
+    pub(super) listen: Option<Parsed<SocketAddr>>,
+    plaintext: Option<Parsed<bool>>,
+    compression: Option<Parsed<Compression>>,
+    web_origins: Option<Parsed<WebOrigins>>,
+    pub(super) tls: Option<TlsSettings>,
+    pub(super) limits: LimitsSection,
+}
+
+#[cfg(feature = "grpc")]
+impl GrpcSection {
+    /// Reads the certificates, and returns the function that creates the server.
+    pub(super) fn server(
+        &self,
+    ) -> Result<impl FnOnce(Router) -> GrpcServer + Send + use<>, ConfigError> {
+        let compression = self
+            .compression
+            .map(Parsed::get)
+            .filter(|compression| *compression != Compression::None);
+        for (key, is_set, feature, is_built) in [
+            (
+                "[grpc.tls]",
+                self.tls.is_some(),
+                "grpc-tls",
+                cfg!(feature = "grpc-tls"),
+            ),
+            (
+                "grpc.web_origins",
+                self.web_origins.is_some(),
+                "grpc-web",
+                cfg!(feature = "grpc-web"),
+            ),
+            (
+                "grpc.compression",
+                compression.is_some(),
+                "grpc-compression",
+                cfg!(feature = "grpc-compression"),
+            ),
+        ] {
+            if is_set && !is_built {
+                let why = format!(
+                    "blixard-rpc was built without the feature {feature}; leave it out, or build with the feature"
+                );
+                return Err(ConfigError::new(key, why));
+            }
+        }
+        #[cfg(feature = "grpc-tls")]
+        let tls = self.tls.as_ref().map(TlsSettings::read).transpose()?;
+        let section = self.clone();
+        Ok(move |router| {
+            let mut server = GrpcServer::with_config(router, section.limits.config());
+            // `GrpcConfig` cannot tell these two from their defaults, with which the limits of the router apply.
+            if let Some(max) = section.limits.max_message_bytes {
+                server = server.max_request_bytes(max.get());
+            }
+            if let Some(pings) = section.limits.keep_alive() {
+                server = server.keep_alive(pings);
+            }
+            if section.plaintext.is_some_and(Parsed::get) {
+                server = server.plaintext();
+            }
+            #[cfg(feature = "grpc-tls")]
+            let server = match tls {
+                Some(tls) => server.tls(tls),
+                None => server,
+            };
+            #[cfg(feature = "grpc-web")]
+            let server = match section.web_origins.map(Parsed::get) {
+                Some(WebOrigins::Any) => server.web(crate::transport::grpc::Origins::any()),
+                Some(WebOrigins::Only(origins)) => {
+                    server.web(crate::transport::grpc::Origins::only(origins))
+                }
+                None => server,
+            };
+            #[cfg(feature = "grpc-compression")]
+            let server = match compression {
+                Some(Compression::Gzip) => server.send_only(crate::call::Encoding::Gzip),
+                Some(Compression::Zstd) => server.send_only(crate::call::Encoding::Zstd),
+                _ => server,
+            };
+            server
+        })
     }
-    let certificate_file = section.needed("certificate_file", FILE);
-    let key_file = section.needed("key_file", FILE);
-    let client_authorities_file = section.parsed("client_authorities_file", FILE);
-    section.finish();
-    Some(TlsSettings {
-        certificate_file: certificate_file?,
-        key_file: key_file?,
-        client_authorities_file,
-    })
 }
 
-fn limits(mut section: Section<'_>) -> GrpcLimits {
-    let limits = GrpcLimits {
-        max_connections: section.count("max_connections", MANY),
-        max_connections_per_address: section.count("max_connections_per_address", MANY),
-        max_connections_per_identity: section.count("max_connections_per_identity", MANY),
-        max_handshakes: section.count("max_handshakes", MANY),
-        max_handshakes_per_address: section.count("max_handshakes_per_address", MANY),
-        handshake_timeout: section.duration("handshake_timeout"),
-        max_calls: section.count("max_calls", MANY),
-        max_calls_per_connection: section
-            .count("max_calls_per_connection", MANY)
-            .and_then(|count| count.try_into().ok()),
-        max_message_bytes: section.count("max_message_bytes", SizeLimits::HIGHEST.message_bytes()),
-        max_inbound_bytes: section.count("max_inbound_bytes", u32::MAX as usize),
-        keep_alive: section.duration("keep_alive"),
-        keep_alive_timeout: section.duration("keep_alive_timeout"),
-    };
-    section.finish();
-    limits
+/// The section `grpc.limits`. Its keys are the fields of `GrpcConfig`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section")]
+pub(super) struct LimitsSection {
+    max_connections: Option<Number>,
+    max_connections_per_address: Option<Number>,
+    max_connections_per_identity: Option<Number>,
+    max_handshakes: Option<Number>,
+    max_handshakes_per_address: Option<Number>,
+    handshake_timeout: Option<Parsed<Duration>>,
+    max_calls: Option<Number>,
+    max_calls_per_connection: Option<Number>,
+    max_message_bytes: Option<Number<1, { SizeLimits::HIGHEST.message_bytes() }>>,
+    max_inbound_bytes: Option<Number<1, { u32::MAX as usize }>>,
+    keep_alive: Option<Parsed<Duration>>,
+    keep_alive_timeout: Option<Parsed<Duration>>,
 }
 
-/// Upper bound for all counts, far above any useful value.
-const MANY: usize = 1_000_000;
-
-const WEB_ORIGINS: &str = "\"*\" for every page, or origins without a path and with commas between, such as \"https://app.example.org, http://localhost:8080\"";
-
-fn web_origins(text: &str) -> Option<WebOrigins> {
-    if text == "*" {
-        return Some(WebOrigins::Any);
+#[cfg(feature = "grpc")]
+impl LimitsSection {
+    /// Returns the defaults, with the limits that the file has.
+    pub(super) fn config(&self) -> GrpcConfig {
+        let mut config = GrpcConfig::default();
+        for (default, setting) in [
+            (
+                &mut config.max_connections,
+                self.max_connections.map(Number::get),
+            ),
+            (
+                &mut config.max_connections_per_address,
+                self.max_connections_per_address.map(Number::get),
+            ),
+            (
+                &mut config.max_connections_per_identity,
+                self.max_connections_per_identity.map(Number::get),
+            ),
+            (
+                &mut config.max_handshakes,
+                self.max_handshakes.map(Number::get),
+            ),
+            (
+                &mut config.max_handshakes_per_address,
+                self.max_handshakes_per_address.map(Number::get),
+            ),
+            (&mut config.max_calls, self.max_calls.map(Number::get)),
+            (
+                &mut config.max_message_bytes,
+                self.max_message_bytes.map(Number::get),
+            ),
+            (
+                &mut config.max_inbound_bytes,
+                self.max_inbound_bytes.map(Number::get),
+            ),
+        ] {
+            *default = setting.unwrap_or(*default);
+        }
+        if let Some(max) = self.max_calls_per_connection {
+            config.max_calls_per_connection = max.get() as u32;
+        }
+        replace(&mut config.handshake_timeout, self.handshake_timeout);
+        config.keep_alive = self.keep_alive().or(config.keep_alive);
+        config
     }
-    let origins: Option<Vec<String>> = text.split(',').map(origin).collect();
-    origins.map(WebOrigins::Only)
+
+    fn keep_alive(&self) -> Option<KeepAlive> {
+        self.keep_alive.or(self.keep_alive_timeout)?;
+        let mut pings = KeepAlive::default();
+        replace(&mut pings.interval, self.keep_alive);
+        replace(&mut pings.timeout, self.keep_alive_timeout);
+        Some(pings)
+    }
+}
+
+/// Encoding with which responses are compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Compression {
+    Gzip,
+    Zstd,
+    None,
+}
+
+impl Setting for Compression {
+    const ALLOWED: &str = r#""gzip", "zstd" or "none""#;
+
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "gzip" => Some(Self::Gzip),
+            "zstd" => Some(Self::Zstd),
+            "none" => Some(Self::None),
+            _ => None,
+        }
+    }
+}
+
+/// Web origins whose pages may call.
+#[derive(Clone, Debug)]
+enum WebOrigins {
+    Any,
+    Only(Vec<String>),
+}
+
+impl Setting for WebOrigins {
+    const ALLOWED: &str = r#""*" for every page, or origins without a path and with commas between, such as "https://app.example.org, http://localhost:8080""#;
+
+    fn parse(text: &str) -> Option<Self> {
+        if text == "*" {
+            return Some(Self::Any);
+        }
+        text.split(',')
+            .map(origin)
+            .collect::<Option<_>>()
+            .map(Self::Only)
+    }
 }
 
 fn origin(text: &str) -> Option<String> {

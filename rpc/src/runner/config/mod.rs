@@ -1,21 +1,26 @@
-//! Reads configurations from TOML files and environment variables.
+//! Reads the settings of a server from a TOML file and from environment variables.
+#![cfg_attr(
+    not(all(
+        feature = "iroh",
+        feature = "grpc-compression",
+        feature = "grpc-tls",
+        feature = "grpc-web"
+    )),
+    allow(dead_code, reason = "a file has the keys of all features")
+)]
 
 mod error;
+mod file;
 mod grpc;
-mod key;
-#[cfg(feature = "iroh")]
+mod migration;
 mod network;
-mod section;
 mod server;
-mod settings;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-mod start;
-mod tree;
+mod value;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::ConfigError;
-pub use grpc::{Compression, GrpcLimits, GrpcSettings, TlsSettings, WebOrigins};
+pub use file::TomlFile;
+pub use grpc::TlsSettings;
 pub use server::ServerConfig;
-pub use settings::{IrohSettings, Relays, RunnerConfig};

@@ -1,87 +1,320 @@
-//! [`ServerConfig`]: all settings that a configuration file can have.
+//! [`ServerConfig`]: the settings of a configuration file, and the plan of a server that follows from them.
 
-use std::path::Path;
+use std::{
+    env,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::Deserialize;
 
 use super::{
     error::ConfigError,
-    section::Section,
-    settings::{self, RunnerConfig},
+    file::{TomlFile, Variable},
+    grpc::{GrpcSection, TlsSettings},
+    migration::{DualSection, MigrationSection},
+    network::IrohSection,
+    value::{Number, Parsed, Setting},
 };
-use crate::size_limits::SizeLimits;
+use crate::{
+    runner::{DualConfig, MigrationStrategy, Mode, Transport},
+    size_limits::{MAX_METADATA_BYTES, SizeLimits},
+};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{NetworkConfig, Reach};
+use crate::{
+    runner::{Identity, server::IrohPlan},
+    transport::iroh::{ALPN, Builder, Endpoint, IrohServer, NetworkConfig},
+};
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::{
+    runner::{Migration, ServerPlan, ServiceRunner},
+    server::Router,
+};
 
-/// A [`RunnerConfig`] with these further keys:
+/// The settings of a server, read from a TOML file and from environment variables.
+///
+/// `mode` is required, and so is `grpc.listen` if gRPC is served. Unknown keys are errors. All other settings have the defaults that are
+/// shown here:
 ///
 /// ```toml
-/// [limits]                                # on all transports
-/// max_message_bytes = 10485760
-/// max_metadata_bytes = 8192
-///
-/// [iroh]
-/// relays = ["https://relay.example.org"]  # or "n0" or "none"
-/// relay_ca_file = "relay-ca.pem"          # in addition to the authorities of the system
-/// relay_token_file = "relay-token"
-/// relay_only = false                      # true opens no UDP socket
-/// public_dns = true                       # if the name servers of the system fail
-/// congestion = "auto"                     # or "cubic", "bbr" or "bbr3"
-/// ping_interval = "1s"
-/// max_silence = "75s"                     # of a peer, also over gRPC
+#[doc = include_str!("../../../docs/runner.toml")]
 /// ```
+///
+/// A limit in the file replaces the same limit of the router. The router keeps each limit that the file does not name.
+///
+/// Environment variables override the file. The name of a variable consists of a prefix that the program chooses, and of the key in
+/// capitals with two underscores for each dot. For example, `DEMO_GRPC__LISTEN` sets `grpc.listen`. The full name of a service keeps its
+/// spelling: `DEMO_MIGRATION__SERVICES__demo.v1.Search__CARRY`. Every variable with the prefix is treated as a setting.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ServerConfig {
-    /// Transports, addresses and migration.
-    pub runner: RunnerConfig,
-    /// Limits for messages and metadata. They also suit the clients of the same program.
-    pub limits: SizeLimits,
-    /// Relays, congestion control and liveness.
+    /// Transports on which services are served.
+    pub mode: Mode,
+    /// Whether clients may list the services of the server, on all transports; see `Router::reflection`. The default is `false`.
+    pub reflection: bool,
+    /// Time in which calls in flight can complete; pass it to `Running::shutdown`. The default is 10 seconds.
+    pub shutdown_grace: Duration,
+    /// Transports of each service, and the preference of clients.
+    pub migration: MigrationStrategy,
+    /// Settings that control when a [`DualChannel`](crate::runner::DualChannel) of this program switches between transports.
+    pub dual: DualConfig,
+    /// Relays, congestion control and liveness, from the section `iroh`.
     #[cfg(feature = "iroh")]
     pub network: NetworkConfig,
+    allows_everyone: bool,
+    iroh_bind: Option<SocketAddr>,
+    secret_key_file: Option<PathBuf>,
+    max_silence: Option<Duration>,
+    sizes: SizesSection,
+    pub(super) grpc: GrpcSection,
 }
 
 impl ServerConfig {
-    /// Reads a file and the environment, like [`RunnerConfig::load_beside`].
+    /// Reads a file, and the environment variables with this prefix, such as `DEMO`. Without a file, only the variables are read.
+    ///
+    /// `own` lists the top-level keys and sections that the program reads itself. They are ignored here.
     ///
     /// # Errors
-    /// Returns all mistakes, each with the key, the value and the allowed values.
+    /// Returns the first mistake, with its key and the allowed values.
     pub fn load(file: Option<&Path>, prefix: &str, own: &[&str]) -> Result<Self, ConfigError> {
-        let mut limits = SizeLimits::new();
+        let file = file.map_or_else(|| Ok(TomlFile::from_text("")), TomlFile::read)?;
+        // A name that is not Unicode does not match the prefix. A value that is not Unicode is reported as a mistake.
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let variables = env::vars_os().map(|(name, value)| (text(name), text(value)));
+        Self::read(&file, prefix, own, variables)
+    }
+
+    /// Parses a TOML document, and applies those of the given variables that have the prefix.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`load`](Self::load).
+    pub fn parse(
+        source: &str,
+        prefix: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        Self::read(&TomlFile::from_text(source), prefix, &[], variables)
+    }
+
+    /// Returns the limits of the section `limits`, for the clients of the same program.
+    #[must_use]
+    pub fn limits(&self) -> SizeLimits {
+        let defaults = SizeLimits::new();
+        let decoded = self.sizes.max_decoded_bytes;
+        decoded
+            .map_or(defaults, |max| defaults.max_decoded_bytes(max.get()))
+            .max_message_bytes(
+                self.sizes
+                    .max_message_bytes
+                    .map_or_else(|| defaults.message_bytes(), Number::get),
+            )
+            .max_metadata_bytes(
+                self.sizes
+                    .max_metadata_bytes
+                    .map_or_else(|| defaults.metadata_bytes(), Number::get),
+            )
+    }
+
+    /// Returns `iroh.bind`.
+    #[must_use]
+    pub const fn iroh_bind(&self) -> Option<SocketAddr> {
+        self.iroh_bind
+    }
+
+    /// Returns `iroh.secret_key_file`.
+    #[must_use]
+    pub fn secret_key_file(&self) -> Option<&Path> {
+        self.secret_key_file.as_deref()
+    }
+
+    /// Returns the section `grpc.tls`.
+    #[must_use]
+    pub const fn tls(&self) -> Option<&TlsSettings> {
+        self.grpc.tls.as_ref()
+    }
+
+    /// Creates a runner for `router`, and opens its sockets. Call [`ServiceRunner::start`] to serve.
+    ///
+    /// # Errors
+    /// Fails if the migration strategy names a service that does not exist or leaves a service without a transport that is served, if a
+    /// file cannot be read, or if an address cannot be bound. Each error names its key.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub async fn runner(&self, router: Router) -> Result<ServiceRunner, ConfigError> {
+        let plan = self.plan(router)?;
         #[cfg(feature = "iroh")]
-        let mut network = NetworkConfig::new();
-        #[cfg(feature = "iroh")]
-        let relays = |section: &mut Section<'_>| {
-            network = super::network::network(section);
-            match network.reach {
-                Some(Reach::Internet) => settings::Relays::N0,
-                _ => settings::Relays::None,
-            }
+        let plan = match self.mode {
+            Mode::Grpc => plan,
+            Mode::Iroh | Mode::Dual => ServerPlan {
+                iroh: self.iroh_plan()?,
+                ..plan
+            },
         };
-        #[cfg(not(feature = "iroh"))]
-        let relays = settings::relays;
-        let runner = RunnerConfig::load_with(file, prefix, own, |root| {
-            limits = read_limits(root.section("limits"));
-            settings::iroh(root.section("iroh"), relays)
-        })?;
+        plan.bind().await.map_err(ConfigError::not_bound)
+    }
+
+    /// Like [`runner`](Self::runner), for a program that has already bound the [`endpoint`](Self::endpoint), for example to dial with it.
+    /// `server` creates the iroh server, as [`IrohServer::new`] does. The endpoint is not served in [`Mode::Grpc`].
+    ///
+    /// # Errors
+    /// Returns the same errors as [`runner`](Self::runner).
+    #[cfg(feature = "iroh")]
+    pub async fn runner_on(
+        &self,
+        router: Router,
+        endpoint: Endpoint,
+        server: impl FnOnce(Router) -> IrohServer + Send + 'static,
+    ) -> Result<ServiceRunner, ConfigError> {
+        let mut plan = self.plan(router)?;
+        plan.iroh.endpoint = Some(endpoint);
+        plan.iroh.network = Some(self.network.clone());
+        plan.iroh.server = Some(Box::new(server));
+        plan.bind().await.map_err(ConfigError::not_bound)
+    }
+
+    /// Checks the section `grpc` as the start of `router` would, but opens no socket.
+    ///
+    /// # Errors
+    /// Fails if a certificate cannot be used, or if gRPC would listen beyond loopback without the settings that this needs.
+    #[cfg(feature = "grpc")]
+    pub fn check_grpc(&self, router: Router) -> Result<(), ConfigError> {
+        let plan = self.plan(router)?;
+        if let Some(Parsed(address)) = self
+            .grpc
+            .listen
+            .filter(|_| self.mode.serves(Transport::Grpc))
+        {
+            let checked = (plan.grpc.server)(plan.router).check_exposure(address);
+            checked.map_err(|status| ConfigError::new("grpc.listen", status.message()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the builder of an endpoint with the key, the address and the relays of the section `iroh`.
+    ///
+    /// # Errors
+    /// Fails if the key cannot be read, or if the address is not suitable for binding.
+    #[cfg(feature = "iroh")]
+    pub fn endpoint(&self) -> Result<Builder, ConfigError> {
+        let builder = self
+            .iroh_plan()?
+            .builder()
+            .map_err(ConfigError::not_bound)?;
+        Ok(builder.alpns(vec![ALPN.to_vec()]))
+    }
+
+    fn read(
+        file: &TomlFile,
+        prefix: &str,
+        own: &[&str],
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        let variables: Vec<_> = variables
+            .into_iter()
+            .filter_map(|(name, value)| Variable::new(prefix, name, value))
+            .collect();
+        let root: Root = file.parse_with(own, &variables)?;
+        // `mode` has no default, so that a file serves only the transports that it names.
+        let mode = required("mode", root.mode)?;
+        if mode.serves(Transport::Grpc) {
+            required("grpc.listen", root.grpc.listen)?;
+        }
         Ok(Self {
-            runner,
-            limits,
+            mode,
+            reflection: root.reflection.is_some_and(Parsed::get),
+            shutdown_grace: root.shutdown_grace.map_or(SHUTDOWN_GRACE, Parsed::get),
+            migration: root.migration.strategy()?,
+            dual: root.dual.config()?,
             #[cfg(feature = "iroh")]
-            network,
+            network: root.iroh.network()?,
+            allows_everyone: root.allow_everyone.is_some_and(Parsed::get),
+            iroh_bind: root.iroh.bind.map(Parsed::get),
+            secret_key_file: root.iroh.secret_key_file,
+            max_silence: root.iroh.max_silence.map(Parsed::get),
+            sizes: root.limits,
+            grpc: root.grpc,
+        })
+    }
+
+    /// Returns the plan without its settings of iroh.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    fn plan(&self, mut router: Router) -> Result<ServerPlan, ConfigError> {
+        if self.reflection && router.has_reflection() {
+            let why = "the router has it already; leave the key out, or set it to false";
+            return Err(ConfigError::new("reflection = true", why));
+        }
+        if self.allows_everyone {
+            router = router.allow_everyone();
+        }
+        let mut plan = ServerPlan::new(router);
+        plan.mode = Some(self.mode);
+        plan.migration = Some(Migration::new(self.migration.clone()));
+        plan.reflection = Some(self.reflection);
+        plan.grace = Some(self.shutdown_grace);
+        plan.max_silence = self.max_silence;
+        plan.max_inbound_bytes = self.sizes.max_inbound_bytes.map(Number::get);
+        plan.max_message_bytes = self.sizes.max_message_bytes.map(Number::get);
+        plan.max_decoded_bytes = self.sizes.max_decoded_bytes.map(Number::get);
+        plan.max_metadata_bytes = self.sizes.max_metadata_bytes.map(Number::get);
+        #[cfg(feature = "grpc")]
+        if self.mode.serves(Transport::Grpc) {
+            plan.grpc.address = Some(required("grpc.listen", self.grpc.listen)?.to_string());
+            plan.grpc.server = Box::new(self.grpc.server()?);
+        }
+        Ok(plan)
+    }
+
+    #[cfg(feature = "iroh")]
+    fn iroh_plan(&self) -> Result<IrohPlan, ConfigError> {
+        let mut identity = Identity::New;
+        if let Some(path) = &self.secret_key_file {
+            // `serve` would create the file. Here, a missing file is more likely a wrong path, and peers would refuse a new key.
+            path.metadata()
+                .map_err(|error| ConfigError::unreadable("iroh.secret_key_file", path, &error))?;
+            identity = Identity::File(path.clone());
+        }
+        Ok(IrohPlan {
+            identity,
+            address: self.iroh_bind.map(|address| address.to_string()),
+            network: Some(self.network.clone()),
+            ..IrohPlan::default()
         })
     }
 }
 
-fn read_limits(mut section: Section<'_>) -> SizeLimits {
-    let (or, highest) = (SizeLimits::new(), SizeLimits::HIGHEST);
-    let message = section.count("max_message_bytes", highest.message_bytes());
-    let (min, max) = (or.metadata_bytes(), highest.metadata_bytes());
-    let metadata = section.setting(
-        "max_metadata_bytes",
-        &format!("a number from {min} to {max}"),
-        |text| text.parse().ok().filter(|it| (min..=max).contains(it)),
-    );
-    section.finish();
-    or.max_message_bytes(message.unwrap_or_else(|| or.message_bytes()))
-        .max_metadata_bytes(metadata.unwrap_or(min))
+/// The file in the form that serde reads.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Root {
+    mode: Option<Parsed<Mode>>,
+    reflection: Option<Parsed<bool>>,
+    allow_everyone: Option<Parsed<bool>>,
+    shutdown_grace: Option<Parsed<Duration>>,
+    limits: SizesSection,
+    iroh: IrohSection,
+    grpc: GrpcSection,
+    migration: MigrationSection,
+    dual: DualSection,
 }
+
+/// The section `limits`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section")]
+struct SizesSection {
+    max_message_bytes: Option<Number<1, { SizeLimits::HIGHEST.message_bytes() }>>,
+    max_metadata_bytes:
+        Option<Number<MAX_METADATA_BYTES, { SizeLimits::HIGHEST.metadata_bytes() }>>,
+    max_decoded_bytes: Option<Number<1, { usize::MAX / 2 }>>,
+    max_inbound_bytes: Option<Number<1, { usize::MAX / 2 }>>,
+}
+
+fn required<T: Setting>(key: &str, setting: Option<Parsed<T>>) -> Result<T, ConfigError> {
+    let missing = || {
+        ConfigError::new(
+            key,
+            format!("it is required, but missing; allowed is {}", T::ALLOWED),
+        )
+    };
+    setting.map(Parsed::get).ok_or_else(missing)
+}
+
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);

@@ -5,14 +5,16 @@ use std::time::Duration;
 use super::*;
 use crate::runner::{Carry, DualConfig, MigrationStrategy, Mode, Prefer};
 
+const KEYS: &str = "expected one of `mode`, `reflection`, `allow_everyone`, `shutdown_grace`, `limits`, `iroh`, `grpc`, `migration`, `dual`";
+
 fn variables(all: &[(&str, &str)]) -> Vec<(String, String)> {
     all.iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
         .collect()
 }
 
-fn parse(source: &str, environment: &[(&str, &str)]) -> Result<RunnerConfig, ConfigError> {
-    RunnerConfig::parse(source, "DEMO", variables(environment))
+fn parse(source: &str, environment: &[(&str, &str)]) -> Result<ServerConfig, ConfigError> {
+    ServerConfig::parse(source, "DEMO", variables(environment))
 }
 
 #[track_caller]
@@ -30,7 +32,7 @@ fn dual_and_both_are_synonyms() {
             "mode = '{mode}'\ngrpc.listen = '127.0.0.1:1'\nmigration.carry = '{carry}'\n\
              migration.services.'a.B' = {{ carry = '{carry}', prefer = 'grpc' }}"
         );
-        parse(&source, &[]).unwrap()
+        format!("{:?}", parse(&source, &[]).unwrap())
     };
     assert_eq!(with("both", "dual"), with("dual", "both"));
 }
@@ -39,38 +41,109 @@ fn dual_and_both_are_synonyms() {
 fn the_documentation_shows_the_defaults() {
     let page = include_str!("../../../docs/runner.toml");
     let shown = parse(page, &[]).unwrap();
-    let least = parse("mode = \"dual\"\ngrpc.listen = \"0.0.0.0:50051\"", &[]).unwrap();
-    let strategy = MigrationStrategy::default()
-        .service("demo.v1.Billing", Carry::Grpc)
-        .service("demo.v1.Search", Carry::Both(Prefer::Adaptive));
-    assert_eq!(shown.migration, strategy);
-    assert_eq!(
-        shown,
-        RunnerConfig {
-            migration: strategy,
-            ..least.clone()
-        }
-    );
+    let least = "mode = 'dual'\ngrpc.plaintext = false\ngrpc.listen = '127.0.0.1:50051'\ngrpc.compression = 'none'\niroh.relays = 'none'";
+    let mut least = parse(least, &[]).unwrap();
     assert_eq!(least.dual, DualConfig::default());
     assert_eq!(least.migration, MigrationStrategy::default());
-    // The commented-out settings on the page are valid, too.
+    least.migration = MigrationStrategy::default()
+        .service("demo.v1.Billing", Carry::Grpc)
+        .service("demo.v1.Search", Carry::Both(Prefer::Adaptive));
+    assert_eq!(format!("{shown:?}"), format!("{least:?}"));
+    // The commented-out settings on the page are valid, too. The files of relays would be read.
     let all: String = page
         .lines()
+        .filter(|line| {
+            !line.starts_with("# relay_ca_file") && !line.starts_with("# relay_token_file")
+        })
         .map(|line| format!("{}\n", line.strip_prefix("# ").unwrap_or(line)))
         .collect();
     let all = parse(&all, &[]).unwrap();
-    assert!(all.iroh.bind.is_some() && all.iroh.secret_key_file.is_some());
-    let grpc = all.grpc.unwrap();
-    assert!(grpc.tls.unwrap().client_authorities_file.is_some());
-    assert!(matches!(grpc.web_origins, Some(WebOrigins::Only(origins)) if origins.len() == 2));
-    assert_eq!(least.grpc.unwrap().limits, GrpcLimits::default());
-    let said = format!("{:?}", grpc.limits);
-    assert!(!said.contains("None"), "{said}");
-    #[cfg(feature = "grpc")]
+    assert!(all.iroh_bind().is_some() && all.secret_key_file().is_some());
+    assert!(all.tls().unwrap().client_authorities_file.is_some());
+    let decoded_bytes = 64 << 20;
     assert_eq!(
-        grpc.limits.config(),
-        crate::transport::grpc::GrpcConfig::default()
+        all.limits(),
+        crate::SizeLimits::new().max_decoded_bytes(decoded_bytes)
     );
+    let said = format!("{:?}", all.grpc.limits);
+    assert!(!said.contains("None"), "{said}");
+    #[cfg(feature = "iroh")]
+    assert_eq!(all.network.liveness, Some(Default::default()));
+    #[cfg(feature = "grpc")]
+    for config in [all, least] {
+        assert_eq!(
+            config.grpc.limits.config(),
+            crate::transport::grpc::GrpcConfig::default()
+        );
+    }
+}
+
+#[cfg(feature = "grpc")]
+#[test]
+fn an_interval_of_pings_alone_lowers_their_timeout() {
+    let config = parse("mode = 'iroh'\ngrpc.limits.keep_alive = '1m'", &[]).unwrap();
+    let pings = config.grpc.limits.config().keep_alive.unwrap();
+    assert_eq!(
+        (pings.interval.as_secs(), pings.timeout.as_secs()),
+        (60, 10)
+    );
+}
+
+#[cfg(feature = "iroh")]
+#[test]
+fn only_a_file_that_names_relays_has_any() {
+    use crate::{NetworkConfig, Reach};
+
+    let network = |line: &str| {
+        parse(&format!("mode = 'iroh'\n{line}"), &[])
+            .unwrap()
+            .network
+    };
+    assert_eq!(
+        format!("{:?}", network("")),
+        format!("{:?}", NetworkConfig::new())
+    );
+    for line in [
+        "",
+        "iroh.bind = '0.0.0.0:1'",
+        "iroh.relays = 'none'",
+        "iroh.relays = []",
+    ] {
+        assert!(network(line).relay_map().is_empty(), "{line}");
+    }
+    assert_eq!(network("iroh.relays = 'n0'").reach, Some(Reach::Internet));
+    assert_eq!(
+        network("iroh.relays = ['https://a.example', 'https://b.example']")
+            .relays()
+            .len(),
+        2
+    );
+    wrong(
+        "mode = 'iroh'\niroh.relay_only = true",
+        &[],
+        &[
+            r#"iroh.relay_only: it needs relays; set `relays` to the URLs of your relays, or to "n0" for the public ones"#,
+        ],
+    );
+}
+
+#[cfg(feature = "iroh")]
+#[test]
+fn mistakes_show_no_secrets() {
+    for (line, variables) in [
+        (
+            "iroh.relays = ['https://r', 'https://u:hunter2@r/x']",
+            &[][..],
+        ),
+        ("iroh.relays = 'r/x?token=hunter2'", &[]),
+        ("iroh.relay_token = 'hunter2'", &[]),
+        ("relay_token: hunter2", &[]),
+        ("", &[("DEMO_IROH__RELAYS", "u:hunter2@r")]),
+        ("", &[("DEMO_IROH__RELAY_TOKEN", "hunter2")]),
+    ] {
+        let error = parse(&format!("mode = 'iroh'\n{line}"), variables).unwrap_err();
+        assert!(!error.to_string().contains("hunter2"), "{error}");
+    }
 }
 
 #[test]
@@ -92,9 +165,10 @@ fn the_environment_overrides_the_file() {
     )
     .unwrap();
     assert_eq!(config.mode, Mode::Grpc);
-    let grpc = config.grpc.unwrap();
-    assert!(config.reflection && grpc.web_origins == Some(WebOrigins::Any));
-    assert_eq!((grpc.listen.port(), grpc.limits.max_calls), (2, Some(655)));
+    assert!(config.reflection && format!("{:?}", config.grpc).contains("Any"));
+    assert_eq!(config.grpc.listen.unwrap().0.port(), 2);
+    #[cfg(feature = "grpc")]
+    assert_eq!(config.grpc.limits.config().max_calls, 655);
     assert_eq!(
         (config.dual.good_probes, config.dual.silence),
         (7, Duration::from_secs(1))
@@ -109,19 +183,22 @@ fn the_environment_overrides_the_file() {
 #[test]
 fn optional_settings_may_be_omitted() {
     let config = parse("mode = \"iroh\"", &[]).unwrap();
-    assert_eq!(config.grpc, None);
-    assert_eq!(config.iroh, IrohSettings::default());
+    assert!(
+        config.grpc.listen.is_none()
+            && config.iroh_bind().is_none()
+            && config.secret_key_file().is_none()
+    );
     let config = parse(
         "",
         &[("DEMO_MODE", "grpc"), ("DEMO_GRPC__LISTEN", "[::]:0")],
     )
     .unwrap();
-    assert!(config.grpc.unwrap().listen.is_ipv6());
+    assert!(config.grpc.listen.unwrap().0.is_ipv6());
 }
 
 #[test]
 fn each_mistake_names_the_key_the_value_and_what_is_allowed() {
-    let address = "allowed is an IP address and a port, such as \"0.0.0.0:50051\" or \"[::]:0\"";
+    let address = "allowed is an IP address and a port, such as \"127.0.0.1:50051\" or \"[::]:0\"";
     let origins = "allowed is \"*\" for every page, or origins without a path and with commas between, such as \"https://app.example.org, http://localhost:8080\"";
     let many = "allowed is a number from 1 to 1000000";
     let time = "allowed is a time of at least 1ms, such as \"150ms\", \"2s\", \"1m\" or \"1h\"";
@@ -129,13 +206,13 @@ fn each_mistake_names_the_key_the_value_and_what_is_allowed() {
         ("mode = \"duall\"", "mode = \"duall\": allowed is \"grpc\", \"iroh\" or \"dual\"".to_owned()),
         ("mode = 3", "mode = 3: allowed is \"grpc\", \"iroh\" or \"dual\"".to_owned()),
         ("mode = [\"grpc\", \"iroh\"]", "mode = [\"grpc\", \"iroh\"]: allowed is \"grpc\", \"iroh\" or \"dual\"".to_owned()),
-        ("mode.a = 1", "[mode]: it is a section; allowed is \"grpc\", \"iroh\" or \"dual\"".to_owned()),
+        ("mode = { a = 1 }", "mode = { a = 1 }: allowed is \"grpc\", \"iroh\" or \"dual\"".to_owned()),
         ("iroh.bind = \"localhost\"", format!("iroh.bind = \"localhost\": {address}")),
-        ("iroh.relays = true", "iroh.relays = true: allowed is \"n0\" or \"none\"".to_owned()),
-        ("iroh.relay = \"n0\"", "iroh.relay = \"n0\": there is no such key; allowed are bind, secret_key_file, relays".to_owned()),
-        ("iroh = 3", "iroh = 3: allowed is a section, [iroh]".to_owned()),
-        ("grpc.tls.key_file = \"k\"", "grpc.tls.certificate_file: it is required, but missing; allowed is the path of a file".to_owned()),
-        ("reflection = \"on\"", "reflection = \"on\": allowed is \"true\" or \"false\"".to_owned()),
+        ("iroh.relay_only = 1", "iroh.relay_only = 1: allowed is true or false".to_owned()),
+        ("limits.max_mesage_bytes = 1", "limits.max_mesage_bytes: unknown field `max_mesage_bytes`, expected one of `max_message_bytes`, `max_metadata_bytes`, `max_decoded_bytes`, `max_inbound_bytes`; did you mean `max_message_bytes`?".to_owned()),
+        ("iroh = 3", "iroh: invalid type: integer `3`, expected a section".to_owned()),
+        ("grpc.tls.key_file = \"k\"", "grpc.tls: missing field `certificate_file`".to_owned()),
+        ("reflection = \"on\"", "reflection = \"on\": allowed is true or false".to_owned()),
         ("grpc.compression = \"brotli\"", "grpc.compression = \"brotli\": allowed is \"gzip\", \"zstd\" or \"none\"".to_owned()),
         ("grpc.web_origins = \"app.example.org\"", format!("grpc.web_origins = \"app.example.org\": {origins}")),
         ("grpc.web_origins = \"https://a.org/page\"", format!("grpc.web_origins = \"https://a.org/page\": {origins}")),
@@ -146,32 +223,38 @@ fn each_mistake_names_the_key_the_value_and_what_is_allowed() {
         ("grpc.limits.max_calls = \"many\"", format!("grpc.limits.max_calls = \"many\": {many}")),
         ("grpc.limits.max_message_bytes = 1073741825", "grpc.limits.max_message_bytes = 1073741825: allowed is a number from 1 to 1073741824".to_owned()),
         ("grpc.limits.keep_alive = 20", format!("grpc.limits.keep_alive = 20: {time}")),
-        ("grpc.limits.max_streams = 1", "grpc.limits.max_streams = 1: there is no such key; allowed are max_connections, max_connections_per_address, max_connections_per_identity, max_handshakes, max_handshakes_per_address, handshake_timeout, max_calls, max_calls_per_connection, max_message_bytes, max_inbound_bytes, keep_alive, keep_alive_timeout".to_owned()),
+        ("grpc.limits.x = 1", "grpc.limits.x: unknown field `x`, expected one of `max_connections`, `max_connections_per_address`, `max_connections_per_identity`, `max_handshakes`, `max_handshakes_per_address`, `handshake_timeout`, `max_calls`, `max_calls_per_connection`, `max_message_bytes`, `max_inbound_bytes`, `keep_alive`, `keep_alive_timeout`".to_owned()),
         ("shutdown_grace = 10", format!("shutdown_grace = 10: {time}")),
         ("shutdown_grace = \"0s\"", format!("shutdown_grace = \"0s\": {time}")),
         ("shutdown_grace = \"99999999999999999999h\"", format!("shutdown_grace = \"99999999999999999999h\": {time}")),
         ("dual.silence = \"a while\"", format!("dual.silence = \"a while\": {time}")),
         ("dual.good_probes = 0", "dual.good_probes = 0: allowed is a number from 1 to 1000".to_owned()),
-        ("dual.longest_cool_down = \"1ms\"", "dual.longest_cool_down: 1ms is less than cool_down, which is 1s; it must be at least as long".to_owned()),
         ("migration.carry = \"tcp\"", "migration.carry = \"tcp\": allowed is \"iroh\", \"grpc\" or \"both\"".to_owned()),
         ("migration.services.\"a.B\".prefer = \"tcp\"", "migration.services.\"a.B\".prefer = \"tcp\": allowed is \"iroh\", \"grpc\" or \"adaptive\"".to_owned()),
-        ("migration.services.\"a.B\" = \"grpc\"", "migration.services.\"a.B\" = \"grpc\": allowed is a section, [migration.services.\"a.B\"]".to_owned()),
-        ("migration.services.\"a.B\".cary = \"grpc\"", "migration.services.\"a.B\".cary = \"grpc\": there is no such key; allowed are prefer, carry".to_owned()),
-        ("[duel]", "[duel]: there is no such key; allowed are mode, reflection, shutdown_grace, iroh, grpc, migration, dual".to_owned()),
+        ("migration.services.\"a.B\" = \"grpc\"", "migration.services.\"a.B\": invalid type: string \"grpc\", expected a section".to_owned()),
+        ("migration.services.\"a.B\".cary = \"grpc\"", "migration.services.\"a.B\".cary: unknown field `cary`, expected `carry` or `prefer`; did you mean `carry`?".to_owned()),
+        ("[duel]", format!("duel: unknown field `duel`, {KEYS}; did you mean `dual`?")),
     ] {
         let mode = if line.starts_with("mode") { "" } else { "mode = \"dual\"" };
         let source = format!("{mode}\ngrpc.listen = \"0.0.0.0:0\"\n\n{line}\n");
-        wrong(&source, &[], &[&format!("line:4: {says}")]);
+        wrong(&source, &[], &[&format!("TOML:4: {says}")]);
     }
 }
 
 #[test]
 fn contradictory_settings_are_reported() {
     wrong(
+        "mode = 'iroh'\ndual.longest_cool_down = '1ms'",
+        &[],
+        &[
+            "dual.longest_cool_down: 1ms is less than cool_down, which is 1s; it must be at least as long",
+        ],
+    );
+    wrong(
         "mode = \"iroh\"\n[migration.services.\"a.B\"]\ncarry = \"grpc\"\nprefer = \"iroh\"",
         &[],
         &[
-            "line:2: migration.services.\"a.B\".prefer: with carry = \"grpc\" there is no choice of transports: remove this key, or set carry = \"both\"",
+            "migration.services.\"a.B\".prefer: with carry = \"grpc\" there is no choice of transports: remove this key, or set carry = \"both\"",
         ],
     );
 }
@@ -188,7 +271,7 @@ fn missing_settings_are_reported() {
             &format!("mode = {mode:?}"),
             &[],
             &[
-                "grpc.listen: it is required, but missing; allowed is an IP address and a port, such as \"0.0.0.0:50051\" or \"[::]:0\"",
+                "grpc.listen: it is required, but missing; allowed is an IP address and a port, such as \"127.0.0.1:50051\" or \"[::]:0\"",
             ],
         );
     }
@@ -206,22 +289,22 @@ fn mistakes_of_the_environment_name_the_variable() {
         (
             "DEMO_MOD",
             "x",
-            "DEMO_MOD: mod = \"x\": there is no such key; allowed are mode, reflection, shutdown_grace, iroh, grpc, migration, dual",
+            &format!("DEMO_MOD: mod: unknown field `mod`, {KEYS}; did you mean `mode`?"),
         ),
         (
             "DEMO_DUAL",
             "x",
-            "DEMO_DUAL: dual = \"x\": allowed is a section, [dual]",
+            "DEMO_DUAL: dual: invalid type: string \"x\", expected a section",
         ),
         (
             "DEMO_MODE__X",
             "x",
-            "DEMO_MODE__X: mode.x: a setting cannot contain other keys",
+            "DEMO_MODE__X: a setting cannot contain other keys",
         ),
         (
             "DEMO_",
             "x",
-            "DEMO_: \"\" = \"x\": there is no such key; allowed are mode, reflection, shutdown_grace, iroh, grpc, migration, dual",
+            &format!("DEMO_: \"\": unknown field ``, {KEYS}"),
         ),
     ] {
         wrong(file, &[(name, value)], &[says]);
@@ -229,30 +312,7 @@ fn mistakes_of_the_environment_name_the_variable() {
     wrong(
         "mode = \"iroh\"\n[dual]\nsilence = \"1s\"",
         &[("DEMO_DUAL", "x")],
-        &["DEMO_DUAL: dual: this is a section; a variable sets a single key within it"],
-    );
-}
-
-#[test]
-fn all_mistakes_are_reported_together() {
-    let error = parse(
-        "mode = 1\n[dual]\nsilence = 2\nx = 3\n[y]\n",
-        &[("DEMO_Z", "4")],
-    );
-    let error = error.unwrap_err().to_string();
-    let begin: Vec<&str> = error
-        .lines()
-        .map(|line| line.split(" = ").next().unwrap())
-        .collect();
-    assert_eq!(
-        begin,
-        [
-            "line:1: mode",
-            "line:3: dual.silence",
-            "line:4: dual.x",
-            "line:5: [y]: there is no such key; allowed are mode, reflection, shutdown_grace, iroh, grpc, migration, dual",
-            "DEMO_Z: z",
-        ]
+        &["DEMO_DUAL: this is a section; a variable sets a single key within it"],
     );
 }
 
@@ -260,22 +320,26 @@ fn all_mistakes_are_reported_together() {
 fn invalid_toml_is_reported_with_its_line() {
     let error = parse("mode = \"dual\"\n\nmode = \"iroh\"\n", &[]).unwrap_err();
     assert!(
-        error.to_string().starts_with("line:3: this is not TOML: "),
+        error
+            .to_string()
+            .starts_with("TOML:3: mode: this is not TOML: "),
         "{error}"
     );
     let error = parse("mode =\n", &[]).unwrap_err();
     assert!(
-        error.to_string().starts_with("line:1: this is not TOML: "),
+        error
+            .to_string()
+            .starts_with("TOML:1: mode: this is not TOML: "),
         "{error}"
     );
 }
 
 #[test]
 fn a_missing_file_is_named() {
-    let error = RunnerConfig::load(Some("/nowhere/runner.toml".as_ref()), "NO_SUCH_PREFIX");
+    let error = ServerConfig::load(Some("/nowhere/runner.toml".as_ref()), "NO_SUCH_PREFIX", &[]);
     let error = error.unwrap_err().to_string();
     assert!(
-        error.starts_with("/nowhere/runner.toml: it cannot be read: "),
+        error.starts_with("/nowhere/runner.toml: the file cannot be read: "),
         "{error}"
     );
 }
@@ -284,12 +348,12 @@ fn a_missing_file_is_named() {
 fn a_file_may_contain_settings_of_the_program() {
     let path = std::env::temp_dir().join(format!("blixard-beside-{}.toml", std::process::id()));
     std::fs::write(&path, "mode = \"iroh\"\n[node]\nid = 1\n[vm]\n").unwrap();
-    let load = |own| RunnerConfig::load_beside(Some(&path), "NO_SUCH_PREFIX", own);
+    let load = |own| ServerConfig::load(Some(&path), "NO_SUCH_PREFIX", own);
     let (both, one) = (load(&["node", "vm"]), load(&["node"]));
     std::fs::remove_file(&path).unwrap();
     assert_eq!(both.unwrap().mode, Mode::Iroh);
     let error = one.unwrap_err().to_string();
-    assert!(error.contains(":4: [vm]: there is no such key"), "{error}");
+    assert!(error.contains(":4: vm: unknown field `vm`"), "{error}");
 }
 
 #[cfg(all(unix, feature = "iroh", feature = "grpc-tls"))]
@@ -353,7 +417,32 @@ fn each_mistake_is_one_line() {
         "mode = \"iroh\"\nshutdown_grace = \"\"\"\nsoon\nERROR forged\"\"\"",
         &[],
         &[
-            r#"line:2: shutdown_grace = """\nsoon\nERROR forged""": allowed is a time of at least 1ms, such as "150ms", "2s", "1m" or "1h""#,
+            r#"TOML:2: shutdown_grace = """\nsoon\nERROR forged""": allowed is a time of at least 1ms, such as "150ms", "2s", "1m" or "1h""#,
         ],
     );
+}
+
+#[cfg(feature = "iroh")]
+#[tokio::test]
+async fn only_max_silence_replaces_the_limit_of_the_router() {
+    for (line, seconds) in [
+        ("", 300),
+        ("ping_interval = '2s'", 300),
+        ("max_silence = '75s'", 75),
+        ("max_silence = '9s'", 9),
+    ] {
+        let config = parse(
+            &format!("mode = 'iroh'\n[iroh]\nbind = '127.0.0.1:0'\n{line}"),
+            &[],
+        )
+        .unwrap();
+        let router = crate::Router::new().max_silence(Duration::from_secs(300));
+        let running = config.runner(router).await.unwrap().start().unwrap();
+        assert_eq!(
+            running.gates.router.max_silence,
+            Some(Duration::from_secs(seconds)),
+            "{line}"
+        );
+        running.shutdown(Duration::ZERO).await;
+    }
 }

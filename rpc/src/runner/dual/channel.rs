@@ -2,15 +2,14 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
-
 use super::{config::DualConfig, counts::DualStats, failover::Failover, state::ChannelState};
+use crate::retry::send;
 use crate::size_limits::SizeLimits;
 use crate::{
-    call::{Codec, Delivery, Request, Response, send},
+    call::{Codec, Request, Response},
     connection,
     connection::Destination,
-    dispatch::{BoxFuture, Channel, Dispatch},
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
     method::{MethodDescriptor, ServiceDescriptor},
     runner::{Carry, Migration, MigrationStrategy, Prefer},
     status::Result,
@@ -22,7 +21,7 @@ use crate::{
 /// The [module documentation](super::super) describes when the channel switches, and when it returns.
 ///
 /// A call continues over the other side only if this is safe: if it is certain that the first side did not process the call, or if the
-/// method is idempotent. A request stream is then sent again from its beginning, for which up to [`MAX_KEPT_BYTES`] of it are kept. Any
+/// method is idempotent. A request stream is then sent again from its beginning, for which up to 256 KiB of it are kept. Any
 /// other call that is lost ends with `UNAVAILABLE`. The deadline of a call applies to all its attempts together.
 ///
 /// The channel follows a service that a server has moved; see [`MigrationStrategy`]. A call is sent at most twice, unless the server moves
@@ -31,8 +30,6 @@ use crate::{
 /// Calls are encoded so that both sides can carry them: in postcard if both sides support it, and in protobuf otherwise.
 ///
 /// While the channel is in use, it sends gRPC health checks to both sides, without credentials. Clones share the same channel.
-///
-/// [`MAX_KEPT_BYTES`]: super::MAX_KEPT_BYTES
 ///
 /// ```
 /// use blixard_rpc::{Channel, Memory, Router, runner::DualChannel};
@@ -72,12 +69,16 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
 
     /// Creates a channel that takes the preference for each service from `migration`, at the time of each call.
     pub fn with_config(iroh: I, grpc: G, config: DualConfig, migration: Migration) -> Self {
-        let destination = iroh.destination().zip(grpc.destination()).map(|sides| {
-            let both = Destination::default();
-            sides.0.join(&both);
-            sides.1.join(&both);
-            both
-        });
+        let destination = iroh
+            .terminal()
+            .destination()
+            .zip(grpc.terminal().destination())
+            .map(|sides| {
+                let both = Destination::default();
+                sides.0.join(&both);
+                sides.1.join(&both);
+                both
+            });
         let shared = ChannelState::new(iroh, grpc, config, migration);
         let monitor = Arc::new(MonitorGuard(Arc::clone(&shared)));
         Self {
@@ -123,34 +124,33 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     async fn send(&self, mut request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
-        let patience = if request.attempt.wait.take_over() {
+        let max_wait = if request.attempt.wait.take_over() {
             Duration::MAX
         } else {
             self.restart_time
         };
-        let failover = Failover::new(shared, route, request.method.clone(), patience);
+        let failover = Failover::new(shared, route, request.method.clone(), max_wait);
         send(failover, &shared.kept_bytes, request).await
-    }
-
-    fn carry(&self, request: Request) -> BoxFuture<'static, Result<Response>> {
-        let this = self.clone();
-        Box::pin(Delivery::carry(request, |request| async move {
-            this.send(request).await
-        }))
     }
 }
 
 impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        if Delivery::is_unclaimed(&request) {
-            self.carry(request).left_future()
-        } else {
-            self.send(request).right_future()
-        }
+        self.send(request)
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl<I: Dispatch, G: Dispatch> Terminal for DualChannel<I, G> {
     fn size_limits(&self) -> SizeLimits {
-        self.iroh().size_limits().max(self.grpc().size_limits())
+        self.iroh()
+            .terminal()
+            .size_limits()
+            .max(self.grpc().terminal().size_limits())
     }
 
     fn destination(&self) -> Option<Destination> {
@@ -158,28 +158,35 @@ impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
     }
 
     fn channel_state(&self) -> connection::ChannelState {
-        self.iroh().channel_state().min(self.grpc().channel_state())
+        self.iroh()
+            .terminal()
+            .channel_state()
+            .min(self.grpc().terminal().channel_state())
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
-            let (iroh, grpc) =
-                tokio::join!(self.iroh().close_channel(), self.grpc().close_channel());
+            let (iroh, grpc) = tokio::join!(
+                self.iroh().terminal().close_channel(),
+                self.grpc().terminal().close_channel()
+            );
             iroh.and(grpc)
         })
     }
 
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         // The request cannot be encoded again when it continues over the other side, so that its encoding must suit both sides.
-        match self.shared.grpc.codec(service) {
+        match self.shared.grpc.terminal().codec(service) {
             Codec::Protobuf => Codec::Protobuf,
-            Codec::Postcard => self.shared.iroh.codec(service),
+            Codec::Postcard => self.shared.iroh.terminal().codec(service),
         }
     }
 
     fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
         let ChannelState { iroh, grpc, .. } = &*self.shared;
-        iroh.resolve(path).or_else(|| grpc.resolve(path))
+        iroh.terminal()
+            .resolve(path)
+            .or_else(|| grpc.terminal().resolve(path))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backoff::Backoff;
+use crate::{backoff::Backoff, connection::Timings};
 
 /// Settings that control when a [`DualChannel`](super::DualChannel) regards a side as away, and when it returns to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,13 +53,23 @@ impl Default for DualConfig {
 }
 
 impl DualConfig {
-    /// Interval at which the counts of calls are checked while there are calls.
-    pub(super) fn tick(&self) -> Duration {
-        (self.silence / 3).max(Duration::from_millis(5))
-    }
-
-    /// Interval between the probes of a side that is up but not used. These probes reveal a broken alternative before it is needed.
-    pub(super) fn spare_interval(&self) -> Duration {
-        self.probe_interval.saturating_mul(10)
+    pub(super) const fn timings(&self) -> Timings {
+        Timings {
+            silence: self.silence,
+            min_probe_timeout: MIN_PROBE_TIMEOUT,
+            probe_timeout: self.probe_timeout,
+            probe_interval: self.probe_interval,
+            // These probes reveal a broken alternative before it is needed.
+            spare_interval: self.probe_interval.saturating_mul(10),
+            good_probes: self.good_probes,
+            cool_down: self.cool_down,
+            stable_after: self.stable_after,
+            idle_after: self.idle_after,
+            forgets_when_idle: true,
+        }
     }
 }
+
+/// A lost packet on a fast path, or a machine that is busy for a moment, must not lead to a timeout. TCP has a similar minimum for its
+/// retransmissions.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);

@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::{
+    connection::Counts,
     observe::{Family, names},
     runner::Transport,
     status::Status,
@@ -77,27 +78,9 @@ impl Drop for PendingCall<'_> {
     }
 }
 
-/// Numbers of calls on one side.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
-    pub(super) begun: u64,
-    /// Calls that ended with an answer that only the peer can have sent.
-    pub(super) answered: u64,
-    /// Calls that were dropped, or that ended with a status that may have originated on this side of the connection.
-    pub(super) unanswered: u64,
-}
-
-impl Counts {
-    pub(super) const fn waiting(self) -> u64 {
-        self.begun
-            .saturating_sub(self.answered)
-            .saturating_sub(self.unanswered)
-    }
-}
-
 /// State of a side.
 #[derive(Clone, Debug)]
-pub enum Standing {
+pub enum SideState {
     /// The side was not probed recently.
     Unknown,
     /// The side answers.
@@ -106,7 +89,7 @@ pub enum Standing {
     Away(Status),
 }
 
-impl Standing {
+impl SideState {
     /// Returns whether the side answers.
     #[must_use]
     pub const fn is_up(&self) -> bool {
@@ -114,7 +97,7 @@ impl Standing {
     }
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for SideState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown => f.write_str("unknown"),
@@ -134,7 +117,7 @@ pub struct SideStats {
     /// Total number of calls that continued over the other side.
     pub moved: u64,
     /// State of the side.
-    pub standing: Standing,
+    pub standing: SideState,
     /// Smoothed response time of recent health checks. Measured regularly only with the [`Adaptive`](crate::runner::Prefer) preference.
     pub latency: Option<Duration>,
 }
@@ -218,9 +201,9 @@ const SERIES: [Series; 5] = [
         Family::gauge,
         "Whether the peer answers over a transport; absent while it is not probed.",
         |side| match side.standing {
-            Standing::Unknown => None,
-            Standing::Up => Some(1.0),
-            Standing::Away(_) => Some(0.0),
+            SideState::Unknown => None,
+            SideState::Up => Some(1.0),
+            SideState::Away(_) => Some(0.0),
         },
     ),
     (

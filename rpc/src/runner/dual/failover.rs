@@ -6,7 +6,11 @@ use futures_util::future::OptionFuture;
 
 use super::state::{ChannelState, Route};
 use crate::{
-    call::{Kept, Method, Policy, Response, Wait},
+    call::Retrier,
+    retry::{Policy, Replayable},
+};
+use crate::{
+    call::{Method, Response, Wait},
     code::Code,
     dispatch::Dispatch,
     platform::Instant,
@@ -27,7 +31,7 @@ pub(super) struct Failover<'a, I: Dispatch, G: Dispatch> {
     /// Whether the call has left the first side because that side went silent.
     was_silent: bool,
     /// Whether the first side has given the call back unsent.
-    was_recalled: bool,
+    was_rerouted: bool,
     /// Side of the next attempt, and the status that has caused it.
     next: Option<(Transport, Status)>,
     /// Side and status of the attempt before the current one.
@@ -50,7 +54,7 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
             method,
             attempts: 0,
             was_silent: false,
-            was_recalled: false,
+            was_rerouted: false,
             next: None,
             previous: None,
             restart_time,
@@ -92,7 +96,7 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
         };
         let has_moved = revision(before).is_some_and(|it| revision(status) > Some(it));
         // The first side may only be slow, and it is the only one that carries the service.
-        let was_abandoned = self.attempts == 2 && (self.was_silent || self.was_recalled);
+        let was_abandoned = self.attempts == 2 && (self.was_silent || self.was_rerouted);
         (to == *side && (has_moved || was_abandoned) && self.attempts < MAX_ATTEMPTS)
             .then(|| self.follow(to))
     }
@@ -122,7 +126,7 @@ impl<'a, I: Dispatch, G: Dispatch> Failover<'a, I, G> {
 }
 
 impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
-    async fn attempt(&mut self, kept: &mut Kept<'_>) -> Result<Response> {
+    async fn attempt(&mut self, kept: &mut Replayable<'_>) -> Result<Response> {
         let mut request = kept.copy();
         let state = self.state;
         self.attempts += 1;
@@ -137,8 +141,10 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         }
         let (side, is_first) = (self.route.first, self.attempts == 1);
         if is_first {
-            (request.attempt.unsent, request.attempt.is_retried) =
-                (state.recall[side.index()].calls(), true);
+            request.attempt.reroute = state.reroute[side.index()].calls();
+            if matches!(request.attempt.retrier, Retrier::Pool) {
+                request.attempt.retrier = Retrier::OtherSide;
+            }
         }
         let may_leave = is_first && self.method.descriptor().is_some_and(|it| it.idempotent);
         // Created before the call is sent, so that no notification is missed.
@@ -153,9 +159,9 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
                 return Err(Status::unavailable("it no longer answers"));
             }
         };
-        self.was_recalled |= is_first
+        self.was_rerouted |= is_first
             && result.as_ref().is_err_and(|it| !it.was_accepted())
-            && state.recall[side.index()].is_wanted();
+            && state.reroute[side.index()].is_wanted();
         if is_sign_of_life(&result) {
             waiting.answered();
         }
@@ -188,8 +194,8 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         let is_answer = |it: &Status| it.code() != Code::Unavailable;
         match self.previous.take() {
             None if self.was_silent => Status::unavailable(format!(
-                "{path}: {side} no longer answers, and the request stream is too long to be sent \
-                 again over {}",
+                "{path}: {side} no longer answers, and the call was not sent again over {}, because its request stream \
+                 is too long, or a layer decides about its retries",
                 side.other()
             )),
             None => status,

@@ -1,11 +1,11 @@
 //! [`DualChannel`]: one client channel over two transports.
 //!
-//! - The state machine in `switch` decides which side is up. It takes the time and the counts of calls as arguments. Calls read its decision from
+//! - Each side has a `Health`, like the member of a group, and `switch` chooses between them. Calls read its decision from
 //!   one atomic word; everything that takes longer runs beside them.
 //! - A call moves to the other side only if no handler can have seen it or if its method is idempotent.
 //! - A call moves again only after two redirects, if the second has a higher `blixard-migration-revision`. The service has then moved in between.
 //!   Revisions of separate `Migration`s are unrelated, so sides that name each other can cause one needless third attempt.
-//! - A request that waits to be sent carries a `Recall`, which takes the request back when its side goes away. A layer that ignores the `Recall`
+//! - A request that waits to be sent carries a `RerouteSignal`, which takes the request back when its side goes away. A layer that ignores the `RerouteSignal`
 //!   loses nothing: a call that was not taken back counts as sent.
 //! - No call is given to a side that has not answered yet, unless the other side is no better, because the call would wait for the connection.
 //! - Messages are encoded in a codec that both sides carry, because a call cannot be encoded again on its way. Over iroh and gRPC that is protobuf.
@@ -17,28 +17,18 @@
 
 mod channel;
 mod choice;
-mod clock;
+
 mod config;
 mod counts;
 mod failover;
-mod monitor;
-#[allow(
-    unused,
-    unreachable_pub,
-    unnameable_types,
-    reason = "lints see generated code only in this crate"
-)]
-mod probe;
-mod response_time;
-mod side;
+
+mod sides;
 mod state;
 mod switch;
 
 #[cfg(test)]
 mod tests;
 
-pub use crate::call::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
 pub use channel::DualChannel;
 pub use config::DualConfig;
-pub use counts::{DualStats, SideStats, Standing};
-pub(crate) use probe::is_serving;
+pub use counts::{DualStats, SideState, SideStats};

@@ -15,10 +15,11 @@ use tokio::{sync::Notify, task::AbortHandle};
 use super::{
     config::DualConfig,
     counts::{DualStats, SideCounts, SideStats},
-    switch::{Actions, Event, Switch},
+    switch::{Event, Switch},
 };
 use crate::{
-    call::{Method, Recall, Request, Response},
+    call::{Method, Request, RerouteSignal, Response},
+    connection::{Answer, Tick},
     dispatch::Dispatch,
     platform::lock,
     platform::random_u64,
@@ -44,7 +45,7 @@ pub(super) struct ChannelState<I, G> {
     /// Notified when the waiting calls of a side should continue over the other side.
     pub(super) given_up: [Notify; 2],
     /// Takes back calls that were passed to a side and not sent yet, so that they continue over the other side.
-    pub(super) recall: [Arc<Recall>; 2],
+    pub(super) reroute: [Arc<RerouteSignal>; 2],
     /// Notified when the monitor task has something to do.
     pub(super) wake: Arc<Notify>,
     pub(super) this: Weak<Self>,
@@ -97,7 +98,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
             }),
             plan_changed: Notify::new(),
             given_up: Default::default(),
-            recall: Default::default(),
+            reroute: Default::default(),
             wake: Arc::default(),
             this: Weak::clone(this),
             has_redirects: AtomicBool::new(false),
@@ -196,36 +197,34 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     }
 
     pub(super) fn is_up(&self, transport: Transport) -> bool {
-        self.lock().switch.is_up(transport)
+        self.lock().switch.side(transport).is_up()
     }
 
     pub(super) fn is_away(&self, transport: Transport) -> bool {
-        self.lock().switch.is_away(transport)
+        self.lock().switch.side(transport).is_away()
     }
 
-    /// Performs a tick of the monitor task.
-    pub(super) fn tick(&self) -> Actions {
+    /// Makes a tick of one side.
+    pub(super) fn tick(&self, transport: Transport) -> Tick {
         let counts = [self.counts[0].now(), self.counts[1].now()];
-        let actions = self.change(|switch, now| switch.tick(counts, now, random_u64()));
-        for (given_up, notify) in actions.give_up.iter().zip(&self.given_up) {
-            if *given_up {
-                notify.notify_waiters();
-            }
+        let (tick, is_given_up) = self.change(|switch, now| {
+            (
+                switch.tick(transport, counts, now, random_u64()),
+                switch.is_given_up(transport),
+            )
+        });
+        if is_given_up {
+            self.given_up[transport.index()].notify_waiters();
         }
-        actions
+        tick
     }
 
     /// Records the result of a probe.
-    pub(super) fn finish_probe(&self, transport: Transport, number: u64, result: Result<Duration>) {
+    pub(super) fn finish_probe(&self, transport: Transport, number: u64, answer: Answer) {
         let compare = self.migration.compares();
         self.change(|switch, now| {
-            switch.finish_probe(transport, number, result, compare, now, random_u64());
+            switch.finish_probe(transport, number, answer, compare, now, random_u64());
         });
-    }
-
-    /// Records that a probe ended without a result.
-    pub(super) fn abandon_probe(&self, transport: Transport, number: u64) {
-        self.change(|switch, now| switch.abandon_probe(transport, number, now));
     }
 
     pub(super) fn stats(&self) -> DualStats {
@@ -238,7 +237,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
                 waiting: now.waiting(),
                 moved: counts.moved_total(),
                 standing: state.switch.standing(transport),
-                latency: state.switch.latency(transport),
+                latency: state.switch.side(transport).latency(),
             }
         };
         DualStats {
@@ -288,7 +287,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     }
 
     async fn wait_for_route(&self, prefer: Prefer) -> (Transport, u64) {
-        let until = Instant::now() + self.config.probe_timeout + self.config.tick() * 2;
+        let until = Instant::now() + self.config.probe_timeout + self.config.timings().tick() * 2;
         self.change(Switch::wake);
         let mut has_waited = !self.wake_monitor();
         loop {
@@ -338,9 +337,9 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         };
         state.route = route.or(state.route);
         for transport in Transport::ALL {
-            let is_better_there =
-                state.switch.is_away(transport) && state.switch.is_up(transport.other());
-            self.recall[transport.index()].set(is_better_there);
+            let is_better_there = state.switch.side(transport).is_away()
+                && state.switch.side(transport.other()).is_up();
+            self.reroute[transport.index()].set(is_better_there);
         }
         drop(state);
         for event in &events {

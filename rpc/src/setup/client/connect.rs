@@ -1,19 +1,18 @@
 //! [`connect`]: a pooled channel from the text of a ticket, a key or a URL.
 
-use std::fmt;
+use std::sync::Arc;
 
 use futures_util::future::select;
 #[cfg(feature = "grpc")]
 use tokio::io::{AsyncRead, AsyncWrite};
 
+#[cfg(feature = "iroh")]
+use super::settings::LocalServer;
 use super::{
     group::Group,
-    settings::{Address, Fallback, Ready, Settings, split, text_of, trimmed},
-};
-#[cfg(feature = "iroh")]
-use super::{
     members::Members,
-    settings::{Dialler, LocalServer},
+    settings::{Address, Fallback, Ready, Settings},
+    target::{Target, split, trimmed},
 };
 use crate::size_limits::SizeLimits;
 #[cfg(feature = "grpc-tls")]
@@ -22,7 +21,8 @@ use crate::transport::grpc::ClientTls;
 use crate::transport::grpc::{GrpcConnector, LocalTarget, byte_stream};
 use crate::{
     call::Hook,
-    dispatch::{BoxFuture, Channel, Connect, Layer},
+    dispatch::{BoxFuture, Channel, Connect as _, Layer},
+    oneway::{FlushOnDrop, notice_thread},
     platform::shared_runtime,
     pool::{Pool, PoolConfig, RESTART_TIME},
     runner::{DualChannel, Prefer},
@@ -31,9 +31,9 @@ use crate::{
 #[cfg(feature = "iroh")]
 use crate::{
     link::LivenessConfig,
-    platform::IS_BROWSER,
     server::Router,
     setup::endpoint::Identity,
+    transport::Dial,
     transport::iroh::{
         Endpoint, IrohPeer, IrohServer, NetworkConfig, Offer, Reach, SecretKey,
         address_lookup::AddressLookupBuilder,
@@ -45,13 +45,13 @@ use crate::{
 /// | `target` | transport | feature |
 /// |---|---|---|
 /// | a ticket, `endpoint..` | iroh, to the addresses and the relay in the ticket | `iroh` |
-/// | a key, 64 hexadecimal digits | iroh, after a lookup at the public service of n0 | `iroh` |
+/// | a key, 64 hexadecimal digits | iroh, with a [`reach`](Connecting) that has relays, or with an address lookup | `iroh` |
 /// | an `IrohPeer` | iroh, like its ticket, or like its key if it has no addresses | `iroh` |
 /// | `http://host:port`, `unix:path` | gRPC | `grpc` |
 /// | `local:name` | gRPC over a [local socket](crate::guide::local) | `grpc` |
 /// | any name, with [`child` or `stream`](Connecting) | gRPC to a child process, or over a byte stream | `grpc` |
 /// | `https://host:port` | gRPC with TLS, which trusts the root certificates of the system | `grpc-tls` |
-/// | `dns:///host:port` | gRPC, with TLS on port 443 or with [`tls`](Connecting) | `grpc` |
+/// | `dns:///host:port` | like `https://`; without [`tls`](Connecting), like `http://` for a host on loopback and a port other than 443 | `grpc-tls` |
 /// | several of these, separated by commas or lines | each call goes to one member of this [`Group`] | |
 ///
 /// Connections to relays and over gRPC follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
@@ -62,8 +62,8 @@ use crate::{
 /// Each call of this function opens sockets of its own. Connect once, and clone the channel for all clients of the same server.
 ///
 /// # Errors
-/// The future returns `INVALID_ARGUMENT` if the target is malformed or needs another feature, and `UNAVAILABLE` with the reason if the
-/// server cannot be reached. If the server refuses the client, as for a revoked key, either the future or the calls return that error.
+/// The future returns `INVALID_ARGUMENT` if the target is malformed, needs another feature, or is a key that nothing can find. It returns
+/// `UNAVAILABLE` with the reason if the server cannot be reached. If the server refuses the client, as for a revoked key, either the future or the calls return that error.
 ///
 /// # Examples
 /// ```
@@ -78,8 +78,8 @@ use crate::{
 /// channel.close().await?;
 /// # Ok(()) }
 /// ```
-pub fn connect(target: impl fmt::Display) -> Connecting {
-    Connecting::new(&target, |channel| channel)
+pub fn connect(target: impl Target) -> Connecting {
+    Connecting::new(&target.to_target(), |channel| channel)
 }
 
 /// Adds `connect` to generated clients: `GreeterClient::connect(ticket).await?`.
@@ -105,8 +105,8 @@ pub fn connect(target: impl fmt::Display) -> Connecting {
 // A trait, so that programs can keep a function `connect` of their own.
 pub trait ConnectClient: Sized {
     /// Connects to a server like [`connect`], and returns a client.
-    fn connect(target: impl fmt::Display) -> Connecting<Self> {
-        Connecting::new(&target, Self::from_connected)
+    fn connect(target: impl Target) -> Connecting<Self> {
+        Connecting::new(&target.to_target(), Self::from_connected)
     }
 
     #[doc(hidden)]
@@ -153,8 +153,11 @@ impl Group {
     /// assert_eq!(group.members().len(), 2);
     /// # Ok(()) }
     /// ```
-    pub fn connect(targets: impl IntoIterator<Item: fmt::Display>) -> Connecting<Self> {
-        let targets = targets.into_iter().map(|it| text_of(&it)).collect();
+    pub fn connect(targets: impl IntoIterator<Item: Target>) -> Connecting<Self> {
+        let targets = targets
+            .into_iter()
+            .map(|target| target.to_target())
+            .collect();
         Connecting {
             settings: Settings {
                 targets,
@@ -166,7 +169,7 @@ impl Group {
 }
 
 impl<T> Connecting<T> {
-    fn new(target: &dyn fmt::Display, wrap: fn(Channel) -> T) -> Self {
+    fn new(target: &str, wrap: fn(Channel) -> T) -> Self {
         let targets = split(target);
         Self {
             settings: Settings {
@@ -242,9 +245,9 @@ impl<T> Connecting<T> {
     /// assert!(ReflectionClient::new(channel).services().await.is_ok());
     /// # Ok(()) }
     /// ```
-    pub fn or(mut self, other: impl fmt::Display) -> Self {
+    pub fn or(mut self, other: impl Target) -> Self {
         self.settings.other = Some(Fallback {
-            target: trimmed(&other),
+            target: trimmed(&other.to_target()),
             join: |prefer, iroh, grpc| {
                 let dual = DualChannel::preferring(prefer, iroh, grpc);
                 Channel::new(dual.waiting_for_restarts(RESTART_TIME))
@@ -262,8 +265,6 @@ impl<T> Connecting<T> {
     /// # #[cfg(feature = "iroh")] #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use blixard_rpc::{SizeLimits, connect, serve};
     /// # let router = blixard_rpc::Router::new();
-    /// use blixard_rpc::Dispatch;
-    ///
     /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
     /// let limits = SizeLimits::new().max_message_bytes(1 << 20);
     /// let channel = connect(server.ticket()).limits(limits).await?;
@@ -447,7 +448,7 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Finds the addresses of keys with `lookup`, instead of the public service. If the lookup
+    /// Finds the addresses of keys with `lookup`. If the lookup
     /// returns relays, also set a [`reach`](Self::reach) with relays.
     ///
     /// # Examples
@@ -457,7 +458,8 @@ impl<T> Connecting<T> {
     /// # let router = blixard_rpc::Router::new();
     /// use blixard_rpc::transport::iroh::address_lookup::MemoryLookup;
     ///
-    /// # let server = serve(router).bind("127.0.0.1:0").spawn().await?;
+    /// // A key has no secret of a ticket, so the server needs a rule or this setting.
+    /// let server = serve(router).allow_everyone().bind("127.0.0.1:0").spawn().await?;
     /// let lookup = MemoryLookup::from_endpoint_info([server.endpoint().addr()]);
     /// let channel = connect(server.id()).address_lookup(lookup).await?;
     /// assert!(ReflectionClient::new(channel).services().await.is_ok());
@@ -470,14 +472,14 @@ impl<T> Connecting<T> {
     }
 
     /// Finds the addresses of keys among the servers that [announce](crate::setup::Serve::announce)
-    /// themselves on the local network, instead of at the public service.
+    /// themselves on the local network.
     ///
     /// # Examples
     /// ```no_run
     /// # #[tokio::main] async fn main() -> blixard_rpc::Result<()> {
     /// # use blixard_rpc::{connect, serve};
     /// # let router = blixard_rpc::Router::new();
-    /// let server = serve(router).announce().spawn().await?;
+    /// let server = serve(router).announce().allow_everyone().spawn().await?;
     /// let channel = connect(server.id()).local_network().await?; // on any host of the network
     /// # Ok(()) }
     /// ```
@@ -617,7 +619,7 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets how the server is found. By default, the client uses relays and the lookup only if the target needs them.
+    /// Sets how the server is found. By default, the client uses only the addresses and the relays in the ticket.
     ///
     /// # Examples
     /// ```
@@ -656,7 +658,8 @@ impl<T> Connecting<T> {
         self
     }
 
-    /// Sets the trusted root certificates and the client certificate for an `https` target.
+    /// Sets the trusted root certificates and the client certificate for an `https` target. The client then sends no plain text:
+    /// an `http` target, a local socket or a byte stream fails with `INVALID_ARGUMENT`.
     ///
     /// # Examples
     /// ```
@@ -695,9 +698,8 @@ impl<T> Connecting<T> {
 impl<T> Connecting<T> {
     /// Starts a program that serves on its [standard input and output](crate::setup::Serve::stdio), directly or through `ssh`.
     ///
-    /// If the child dies, its calls fail with `UNAVAILABLE`, and the next call starts another child. When the channel is closed or
-    /// dropped, the input of the child ends. A child that still runs five seconds later is killed. [`Channel::close`] waits for
-    /// the exit.
+    /// If the child dies, all calls fail with `UNAVAILABLE`. When the channel is closed or dropped, the input of the child ends. A child
+    /// that still runs five seconds later is killed. [`Channel::close`] waits for the exit, and fails unless the status is 0.
     ///
     /// The child shares the standard error of this process, unless `command` sets another. Do not use `Stdio::piped` for it, because
     /// nothing reads that pipe.
@@ -712,10 +714,14 @@ impl<T> Connecting<T> {
     /// # Ok(()) }
     /// ```
     pub fn child(mut self, command: std::process::Command) -> Self {
-        self.settings.stream = Some(LocalTarget::child(
-            self.settings.targets.join(", "),
-            command,
-        ));
+        self.settings.stream = Some(LocalTarget::child(self.settings.name(), command, false));
+        self
+    }
+
+    /// Same as [`child`](Self::child), for a program without state: after its end, the next call starts it again, and runs
+    /// [`on_connect`](Self::on_connect) again.
+    pub fn restarting_child(mut self, command: std::process::Command) -> Self {
+        self.settings.stream = Some(LocalTarget::child(self.settings.name(), command, true));
         self
     }
 
@@ -765,7 +771,7 @@ impl<T> Connecting<T> {
             let opened = open();
             Box::pin(async { byte_stream(opened.await?) })
         };
-        let name = self.settings.targets.join(", ");
+        let name = self.settings.name();
         self.settings.stream = Some(LocalTarget::stream(name, Box::new(open)));
         self
     }
@@ -834,24 +840,26 @@ impl Settings {
                 if let Some(memory) = self.in_memory(&peer) {
                     return Ok((memory, Box::pin(async { Ok(()) })));
                 }
-                let connector = self.iroh_connector(&[&peer]).await?;
-                Ok(match (self.server_with_pool(), connector) {
-                    (Some(server), _) => (server.connect_to_peer)(peer),
-                    (None, Dialler::Iroh(connector)) if !IS_BROWSER => {
-                        self.own_pool(connector, peer)
-                    }
-                    // With the connector of groups, a page loads the code of the pool only once.
-                    (None, dialler) => self.own_pool(Members::single(dialler), Address::Iroh(peer)),
+                let dialler = self.iroh_connector(&[&peer]).await?;
+                Ok(match self.server_with_pool() {
+                    Some(server) => (server.connect_to_peer)(peer),
+                    None => self.own_pool(
+                        Members::over_iroh(dialler, self.has_offer()),
+                        Address::Iroh(peer),
+                    ),
                 })
             }
             #[cfg(feature = "grpc")]
-            Address::Grpc(peer) => Ok(self.own_pool(self.grpc_connector(&peer)?, peer)),
+            Address::Grpc(peer) => {
+                let connector = Members::over_grpc(self.grpc_connector(&peer)?);
+                Ok(self.own_pool(connector, Address::Grpc(peer)))
+            }
             Address::Group => Err(Status::internal("a single target is no group")),
         }
     }
 
     /// Opens a channel with a pool of its own.
-    fn own_pool<C: Connect>(&self, connector: C, peer: C::Peer) -> (Channel, Ready) {
+    fn own_pool(&self, connector: Arc<Members>, peer: Address) -> (Channel, Ready) {
         let has_offer = connector.stays_connected();
         let config = self.pool.unwrap_or_default();
         // A dual channel tries its other side first, and waits for a restart itself.
@@ -868,27 +876,17 @@ impl Settings {
     }
 }
 
+/// Returns a function that opens the channels of one pool.
 #[cfg(feature = "iroh")]
-impl Dialler {
-    /// Returns a function that opens the channels of one pool.
-    pub(crate) fn into_pool(
-        self,
-    ) -> std::sync::Arc<dyn Fn(IrohPeer) -> (Channel, Ready) + Send + Sync> {
-        match self {
-            Self::Iroh(connector) => {
-                let pool = Pool::waiting_for_restarts(connector, PoolConfig::default());
-                std::sync::Arc::new(move |peer| pooled(&pool, peer))
-            }
-            #[cfg(feature = "testing")]
-            Self::Simulated(_) => {
-                let pool = Pool::waiting_for_restarts(Members::single(self), PoolConfig::default());
-                std::sync::Arc::new(move |peer| pooled(&pool, Address::Iroh(peer)))
-            }
-        }
-    }
+pub(crate) fn shared_pool(
+    dialler: Arc<dyn Dial>,
+) -> Arc<dyn Fn(IrohPeer) -> (Channel, Ready) + Send + Sync> {
+    let pool =
+        Pool::waiting_for_restarts(Members::over_iroh(dialler, false), PoolConfig::default());
+    Arc::new(move |peer| pooled(&pool, Address::Iroh(peer)))
 }
 
-fn pooled<C: Connect>(pool: &Pool<C>, peer: C::Peer) -> (Channel, Ready) {
+fn pooled(pool: &Pool<Arc<Members>>, peer: Address) -> (Channel, Ready) {
     let pooled = pool.channel(peer);
     let channel = Channel::new(pooled.clone());
     (channel, Box::pin(async move { pooled.ready().await }))
@@ -910,6 +908,7 @@ impl<T: 'static> IntoFuture for Connecting<T> {
     type IntoFuture = BoxFuture<'static, Result<T>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        notice_thread();
         Box::pin(async move {
             let settings = Settings {
                 #[cfg(feature = "testing")]
@@ -917,8 +916,12 @@ impl<T: 'static> IntoFuture for Connecting<T> {
                 ..self.settings
             };
             match self.wrap {
-                Wrap::Channel(wrap) => settings.connect().await.map(wrap),
-                Wrap::Group(wrap) => Group::open(settings).await.map(wrap),
+                Wrap::Channel(wrap) => {
+                    let mut channel = settings.connect().await?;
+                    channel.flush_on_drop = FlushOnDrop::new(channel.deliveries.destination());
+                    Ok(wrap(channel))
+                }
+                Wrap::Group(wrap) => Ok(wrap(Group::open(settings).await?.flushing_on_drop())),
             }
         })
     }

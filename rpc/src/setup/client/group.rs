@@ -8,10 +8,12 @@ use std::{
 
 use super::{
     members::Members,
-    settings::{Address, Settings, split},
+    settings::{Address, Settings},
+    target::{Target, split},
 };
 use crate::{
     dispatch::{BoxFuture, Channel},
+    oneway::FlushOnDrop,
     peers::Answers,
     platform::Handle,
     pool::{MAX_ADDRESSES, Pool, PooledChannel},
@@ -42,6 +44,8 @@ use crate::{
 /// ```
 #[derive(Clone)]
 pub struct Group {
+    /// Dropped before the connections.
+    flush_on_drop: Option<Arc<FlushOnDrop>>,
     members: Arc<Members>,
     pooled: PooledChannel<Arc<Members>>,
     runtime: Handle,
@@ -69,7 +73,7 @@ impl Group {
                 ));
             }
             let (is_lazy, config) = (settings.is_lazy, settings.pool.unwrap_or_default());
-            let members = Arc::new(Members::new(settings));
+            let members = Members::new(settings);
             #[cfg(feature = "iroh")]
             if let peers @ [_, ..] = &addresses
                 .iter()
@@ -91,11 +95,17 @@ impl Group {
             }
             let runtime = Handle::current();
             Ok(Self {
+                flush_on_drop: None,
                 members,
                 pooled,
                 runtime,
             })
         })
+    }
+
+    pub(super) fn flushing_on_drop(mut self) -> Self {
+        self.flush_on_drop = FlushOnDrop::new(self.channel().deliveries.destination());
+        self
     }
 
     /// Returns a channel that sends each call to one member: the less busy of two that are chosen
@@ -104,11 +114,12 @@ impl Group {
     /// Closing the channel closes the group.
     #[must_use]
     pub fn channel(&self) -> Channel {
-        let channel = self
+        let mut channel = self
             .members
             .settings
             .layers
             .around(Channel::new(self.pooled.clone()).limits(self.members.settings.sizes));
+        channel.flush_on_drop.clone_from(&self.flush_on_drop);
         // Closing the group accounts for all its calls, however new the handle is.
         channel.deliveries.own_failures.store(0, Ordering::Relaxed);
         channel
@@ -118,8 +129,8 @@ impl Group {
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` and changes nothing if a target is malformed, if two targets name
-    /// the same server, or if there are more than [`MAX_ADDRESSES`].
-    pub fn set(&self, targets: impl IntoIterator<Item: fmt::Display>) -> Result<()> {
+    /// the same server, or if there are more than 256.
+    pub fn set(&self, targets: impl IntoIterator<Item: Target>) -> Result<()> {
         let addresses = parse(&self.members.settings, targets)?;
         let _entered = self.runtime.enter();
         self.pooled.set_members(addresses);
@@ -145,7 +156,7 @@ impl Group {
     }
 
     /// Calls each member once. See [`Answers`].
-    pub fn call_all<'a, T, E, F>(
+    pub fn call_all<'a, T: Send + 'a, E: Send + 'a, F>(
         &self,
         call: impl FnOnce(Channel) -> F + Clone + Send + 'a,
     ) -> Answers<'a, String, T, E>
@@ -165,12 +176,11 @@ impl fmt::Debug for Group {
     }
 }
 
-fn parse(
-    settings: &Settings,
-    targets: impl IntoIterator<Item: fmt::Display>,
-) -> Result<Vec<Address>> {
+fn parse(settings: &Settings, targets: impl IntoIterator<Item: Target>) -> Result<Vec<Address>> {
     let mut names = HashSet::new();
-    let targets = targets.into_iter().flat_map(|it| split(&it));
+    let targets = targets
+        .into_iter()
+        .flat_map(|target| split(&target.to_target()));
     let check = |(number, target): (usize, String)| {
         let problem = match settings.parse(&target) {
             _ if number > MAX_ADDRESSES => format!(

@@ -1,63 +1,86 @@
-//! [`Members`]: opens the connections of a group, on any transport.
+//! [`Members`]: opens the connections of `connect`, to one server or to a group, on any transport.
 
-use std::{future::ready, sync::Arc};
+use std::{future::ready, sync::Arc, time::Duration};
 
 #[cfg(feature = "iroh")]
 use tokio::sync::OnceCell;
 
-#[cfg(feature = "iroh")]
-use super::settings::Dialler;
 use super::settings::{Address, Settings};
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{IrohConnection, IrohConnector, IrohPeer};
+use crate::transport::{Dial, iroh::IrohPeer};
 use crate::{
-    call::{Codec, Request, Response},
-    connection::ChannelState,
-    connection::Destination,
-    dispatch::{BoxFuture, Channel, Connect, Dispatch},
-    method::ServiceDescriptor,
-    runner::is_serving,
+    CallOptions,
+    connection::Answer,
+    dispatch::{BoxFuture, Channel, Connect},
+    metadata::HEALTH_PROBE,
+    runner::probe,
     status::{Result, Status},
+    transport::Member,
 };
-#[cfg(all(feature = "iroh", feature = "testing"))]
-use crate::{link::Connection, transport::iroh::SimulatedLink};
 #[cfg(feature = "grpc")]
 use crate::{
     peers::ServerId,
-    transport::grpc::{GrpcConnection, GrpcConnector},
+    transport::grpc::{GrpcConnector, GrpcPeer},
 };
 
-/// Connector of a group.
+#[derive(Default)]
 pub(super) struct Members {
     pub(super) settings: Settings,
-    /// A group without members on iroh opens no UDP socket.
+    has_offer: bool,
+    /// A channel without members on iroh opens no UDP socket.
     #[cfg(feature = "iroh")]
-    iroh: OnceCell<Dialler>,
+    iroh: OnceCell<Arc<dyn Dial>>,
+    /// The connectors without and with TLS. The latter may read the certificates of the system.
+    #[cfg(feature = "grpc")]
+    grpc: [std::sync::OnceLock<GrpcConnector>; 2],
 }
 
 impl Members {
-    pub(super) fn new(settings: Settings) -> Self {
-        Self {
+    pub(super) fn new(settings: Settings) -> Arc<Self> {
+        Arc::new(Self {
+            has_offer: settings.has_offer(),
             settings,
             #[cfg(feature = "iroh")]
             iroh: OnceCell::new(),
-        }
+            #[cfg(feature = "grpc")]
+            grpc: Default::default(),
+        })
     }
 
-    /// Returns a connector that dials single peers with `connector`.
+    /// Returns the connector of a single server on iroh.
     #[cfg(feature = "iroh")]
-    pub(super) fn single(connector: Dialler) -> Arc<Self> {
+    pub(super) fn over_iroh(dialler: Arc<dyn Dial>, has_offer: bool) -> Arc<Self> {
         Arc::new(Self {
-            settings: Settings::default(),
-            iroh: connector.into(),
+            has_offer,
+            iroh: dialler.into(),
+            ..Self::default()
+        })
+    }
+
+    /// Returns the connector of a single server on gRPC.
+    #[cfg(feature = "grpc")]
+    pub(super) fn over_grpc(connector: GrpcConnector) -> Arc<Self> {
+        Arc::new(Self {
+            grpc: [connector.clone().into(), connector.into()],
+            ..Self::default()
         })
     }
 
     /// Returns the connector of iroh. The first peers determine its relays.
     #[cfg(feature = "iroh")]
-    pub(super) async fn iroh(&self, peers: &[&IrohPeer]) -> Result<&Dialler> {
+    pub(super) async fn iroh(&self, peers: &[&IrohPeer]) -> Result<&Arc<dyn Dial>> {
         let create = || Box::pin(self.settings.iroh_connector(peers));
         self.iroh.get_or_try_init(create).await
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(super) fn grpc(&self, peer: &GrpcPeer) -> Result<&GrpcConnector> {
+        let known = &self.grpc[usize::from(peer.is_tls())];
+        if let Some(connector) = known.get() {
+            return Ok(connector);
+        }
+        let connector = self.settings.grpc_connector(peer)?;
+        Ok(known.get_or_init(|| connector))
     }
 }
 
@@ -70,16 +93,11 @@ impl Connect for Arc<Members> {
             #[cfg(feature = "iroh")]
             Address::Iroh(peer) => match self.settings.in_memory(peer) {
                 Some(channel) => Ok(Member::Memory(channel)),
-                None => match self.iroh(&[peer]).await? {
-                    Dialler::Iroh(it) => it.connect(peer).await.map(Member::Iroh),
-                    #[cfg(feature = "testing")]
-                    Dialler::Simulated(it) => it.connect(peer).await.map(Member::Simulated),
-                },
+                None => self.iroh(&[peer]).await?.dial(peer).await,
             },
             #[cfg(feature = "grpc")]
             Address::Grpc(peer) => {
-                let connector = self.settings.grpc_connector(peer)?;
-                let connection = connector.connect(peer).await?;
+                let connection = self.grpc(peer)?.connect(peer).await?;
                 // Other servers do not name themselves. Their address identifies them, unless a proxy may
                 // choose the server by its name.
                 let is_address =
@@ -99,124 +117,43 @@ impl Connect for Arc<Members> {
     }
 
     async fn closed(member: &Member) -> Status {
-        match member {
-            #[cfg(feature = "iroh")]
-            Member::Iroh(connection) => IrohConnector::closed(connection).await,
-            #[cfg(feature = "grpc")]
-            Member::Grpc(connection, _) => GrpcConnector::closed(connection).await,
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Member::Simulated(connection) => connection.unfit().await,
-            Member::Memory(channel) => {
-                let mut states = channel.states();
-                while states.next().await.is_some_and(|it| it.is_connected()) {}
-                Status::unavailable("the server has closed its connection to itself")
-            }
-        }
+        member.unfit().await
     }
 
-    /// For the pool, a group is a name whose addresses the program sets.
     fn resolve(&self, address: &Address) -> Option<BoxFuture<'static, Result<Vec<Address>>>> {
-        (*address == Address::Group).then(|| Box::pin(ready(Ok(Vec::new()))) as _)
-    }
-
-    fn max_calls(member: &Member) -> usize {
-        match member {
+        match address {
             #[cfg(feature = "iroh")]
-            Member::Iroh(connection) => IrohConnector::max_calls(connection),
+            Address::Iroh(_) => None,
             #[cfg(feature = "grpc")]
-            Member::Grpc(connection, _) => GrpcConnector::max_calls(connection),
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Member::Simulated(connection) => connection.max_calls(),
-            Member::Memory(_) => usize::MAX,
+            Address::Grpc(peer) => {
+                let found = self.grpc(peer).ok()?.resolve(peer)?;
+                Some(Box::pin(async {
+                    Ok(found.await?.into_iter().map(Address::Grpc).collect())
+                }))
+            }
+            // For the pool, a group is a name whose addresses the program sets.
+            Address::Group => Some(Box::pin(ready(Ok(Vec::new())))),
         }
     }
 
-    fn is_serving(member: Channel) -> BoxFuture<'static, Option<bool>> {
-        Box::pin(is_serving(member))
+    #[inline]
+    fn max_calls(member: &Member) -> usize {
+        member.max_calls()
+    }
+
+    fn probe(member: Channel, timeout: Duration) -> BoxFuture<'static, Answer> {
+        Box::pin(probe(
+            member,
+            CallOptions::new().metadata(HEALTH_PROBE, "1"),
+            timeout,
+        ))
     }
 
     fn stays_connected(&self) -> bool {
-        #[cfg(feature = "iroh")]
-        if let Some(connector) = self.iroh.get() {
-            return match connector {
-                Dialler::Iroh(it) => it.stays_connected(),
-                #[cfg(feature = "testing")]
-                Dialler::Simulated(it) => it.offer.is_some(),
-            };
-        }
-        self.settings.has_offer()
+        self.has_offer
     }
 
-    #[cfg(feature = "iroh")]
     fn is_silent(member: &Member) -> bool {
-        #[cfg(feature = "testing")]
-        if let Member::Simulated(connection) = member {
-            return connection.is_silent();
-        }
-        matches!(member, Member::Iroh(connection) if connection.is_silent())
-    }
-}
-
-/// Connection to one member.
-#[derive(Clone)]
-pub(super) enum Member {
-    #[cfg(feature = "iroh")]
-    Iroh(IrohConnection),
-    #[cfg(all(feature = "iroh", feature = "testing"))]
-    Simulated(Connection<SimulatedLink>),
-    #[cfg(feature = "grpc")]
-    Grpc(GrpcConnection, Option<ServerId>),
-    /// The member is the server that makes the calls.
-    #[cfg_attr(
-        not(feature = "iroh"),
-        allow(dead_code, reason = "a server knows itself by its key")
-    )]
-    Memory(Channel),
-}
-
-macro_rules! forward {
-    ($member:ident.$($call:tt)*) => {
-        match $member {
-            #[cfg(feature = "iroh")]
-            Self::Iroh(it) => it.$($call)*,
-            #[cfg(feature = "grpc")]
-            Self::Grpc(it, _) => it.$($call)*,
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Self::Simulated(it) => it.$($call)*,
-            Self::Memory(it) => it.$($call)*,
-        }
-    };
-}
-
-impl Dispatch for Member {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        #[cfg(feature = "grpc")]
-        if let Self::Grpc(connection, identity) = self {
-            if request.codec != Codec::Protobuf {
-                // This member has joined the group after the call was encoded.
-                return Box::pin(ready(Err(Status::wrong_codec(request.method.path()))))
-                    as BoxFuture<'_, _>;
-            }
-            return ServerId::answer(identity.as_ref(), request, |it| {
-                connection.dispatch_boxed(it)
-            });
-        }
-        forward!(self.dispatch_boxed(request))
-    }
-
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        forward!(self.codec(service))
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        forward!(self.close_channel())
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        forward!(self.destination())
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        forward!(self.channel_state())
+        member.is_silent()
     }
 }

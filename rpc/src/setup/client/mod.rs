@@ -11,8 +11,10 @@ mod members;
 mod settings;
 #[cfg(feature = "grpc")]
 mod stream;
+mod target;
 
 pub use connect::{ConnectClient, Connecting, connect};
 pub use group::Group;
+pub use target::Target;
 #[cfg(feature = "iroh")]
-pub(super) use settings::{Dialler, LocalServer};
+pub(super) use {connect::shared_pool, settings::LocalServer};

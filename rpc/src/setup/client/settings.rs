@@ -25,11 +25,12 @@ use crate::{
     link::LivenessConfig,
     server::Router,
     setup::endpoint::{Identity, Lookups, bind_client},
+    transport::Dial,
     transport::iroh::{Endpoint, EndpointId, IrohConnector, IrohPeer, NetworkConfig, Offer, Reach},
 };
 
 /// The part of `Connecting` that does not depend on the client.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Settings {
     pub(super) targets: Vec<String>,
     pub(super) other: Option<Fallback>,
@@ -67,8 +68,23 @@ pub(super) struct Settings {
     pub(super) tls: Option<ClientTls>,
 }
 
+/// Shows no ticket, and no password of a URL.
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let other = self.other.iter().map(|other| &other.target);
+        // Any other text can be a part of a damaged ticket.
+        let targets = self.targets.iter().chain(other).map(|target| {
+            self.parse(target)
+                .map_or_else(|_| "..".to_owned(), |address| format!("{address:?}"))
+        });
+        f.debug_struct("Settings")
+            .field("targets", &Vec::from_iter(targets))
+            .field("is_lazy", &self.is_lazy)
+            .finish_non_exhaustive()
+    }
+}
+
 /// The same server on the other transport.
-#[derive(Debug)]
 pub(super) struct Fallback {
     pub(super) target: String,
     /// Joins the channels of iroh and gRPC. A pointer, so that the linker removes the dual channel
@@ -87,7 +103,7 @@ pub(crate) struct LocalServer {
     pub(crate) connect_to_self: fn(&Self, Option<&Router>) -> Channel,
     /// Opens a channel of the server's pool.
     pub(crate) connect_to_peer: Arc<dyn Fn(IrohPeer) -> (Channel, Ready) + Send + Sync>,
-    pub(crate) dialler: Dialler,
+    pub(crate) dialler: Arc<dyn Dial>,
 }
 
 #[cfg(feature = "iroh")]
@@ -95,19 +111,6 @@ impl fmt::Debug for LocalServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("LocalServer").field(&self.key).finish()
     }
-}
-
-/// Dials keys.
-#[cfg(feature = "iroh")]
-#[derive(Clone)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "only tests have the second variant"
-)]
-pub(crate) enum Dialler {
-    Iroh(IrohConnector),
-    #[cfg(feature = "testing")]
-    Simulated(SimulatedConnector),
 }
 
 /// Connects a channel when it is awaited.
@@ -158,32 +161,43 @@ impl Settings {
             .split_once("://")
             .map(|(scheme, _)| scheme.to_ascii_lowercase());
         match scheme.as_deref().or_else(|| {
-            ["unix", "local", "dns"].into_iter().find(|it| {
-                target
-                    .split_once(':')
-                    .is_some_and(|(start, _)| start == *it)
-            })
+            ["unix", "unix-abstract", "local", "dns"]
+                .into_iter()
+                .find(|it| {
+                    target
+                        .split_once(':')
+                        .is_some_and(|(start, _)| start == *it)
+                })
         }) {
             #[cfg(not(feature = "grpc-tls"))]
             Some("https") => Err(needs_feature("an https address", "grpc-tls")),
             #[cfg(not(feature = "grpc"))]
             Some("http" | "dns") => Err(needs_feature("an http address", "grpc")),
             #[cfg(not(feature = "grpc"))]
-            Some("unix" | "local") => Err(needs_feature("a local socket", "grpc")),
-            // Released programs get only a warning for an offer to other addresses of gRPC.
-            #[cfg(feature = "grpc")]
-            Some("local") if self.has_offer() && self.other.is_none() => Err(offer_needs_iroh()),
-            #[cfg(feature = "grpc-tls")]
-            Some("dns")
-                if self.tls.is_some() || self.grpc.as_ref().is_some_and(GrpcConnector::has_tls) =>
-            {
-                Ok(Address::Grpc(target.parse::<GrpcPeer>()?.with_tls(true)))
+            Some("unix" | "unix-abstract" | "local") => {
+                Err(needs_feature("a local socket", "grpc"))
             }
             #[cfg(feature = "grpc")]
-            Some(_) => target.parse().map(Address::Grpc),
+            Some(_) if self.has_offer() && self.other.is_none() => Err(offer_needs_iroh()),
+            #[cfg(feature = "grpc")]
+            Some(scheme) => {
+                let (mut peer, connector) = (target.parse::<GrpcPeer>()?, self.given_connector());
+                if scheme == "dns" && connector.has_tls() {
+                    peer = peer.with_tls(true);
+                }
+                connector.check(&peer)?;
+                Ok(Address::Grpc(peer))
+            }
             #[cfg(feature = "iroh")]
             None if !target.contains(':') => {
-                let peer = target.parse().map_err(|_| malformed(target))?;
+                let peer: IrohPeer = target.parse().map_err(|_| malformed(target))?;
+                if peer.address().is_empty() && !self.finds_keys() {
+                    return Err(Status::invalid_argument(format!(
+                        "the key {peer} has no address; use the server's ticket, or name a way to find it: \
+                         `.reach(Reach::Internet)` for the public lookup and relays of n0, \
+                         `.reach(Reach::Relays(..))`, `.address_lookup(..)` or `.local_network()`"
+                    )));
+                }
                 Ok(Address::Iroh(peer))
             }
             #[cfg(not(feature = "iroh"))]
@@ -207,33 +221,42 @@ impl Settings {
         false
     }
 
+    /// Returns the name of a child process or a byte stream.
     #[cfg(feature = "grpc")]
-    #[cfg_attr(
-        not(feature = "grpc-tls"),
-        allow(unused_variables, reason = "only TLS depends on the peer")
-    )]
-    pub(super) fn grpc_connector(&self, peer: &GrpcPeer) -> Result<GrpcConnector> {
-        #[cfg(feature = "iroh")]
-        if self.has_offer() && self.other.is_none() {
-            crate::text::warn(&format!(
-                "{peer} cannot call the offered services over gRPC; connect with its ticket"
-            ));
+    pub(super) fn name(&self) -> String {
+        let name = self.targets.join(", ");
+        if name.contains("endpoint") {
+            crate::text::without_secrets(&name)
+        } else {
+            name
         }
+    }
+
+    /// Returns the connector with the TLS that the user has given.
+    #[cfg(feature = "grpc")]
+    fn given_connector(&self) -> GrpcConnector {
+        let connector = self.grpc.clone().unwrap_or_default();
+        #[cfg(feature = "grpc-tls")]
+        if let Some(tls) = &self.tls {
+            return connector.tls(tls.clone());
+        }
+        connector
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(super) fn grpc_connector(&self, peer: &GrpcPeer) -> Result<GrpcConnector> {
         #[cfg(feature = "iroh")]
         let limit = self.liveness().map(|it| it.timeout);
         #[cfg(not(feature = "iroh"))]
         let limit = self.max_silence;
-        let connector = self.grpc.clone().unwrap_or_default().or_max_silence(limit);
+        let connector = self.given_connector().or_max_silence(limit);
+        connector.check(peer)?;
         #[cfg(feature = "testing")]
         let connector = connector.on_host(self.process.clone());
         #[cfg(feature = "grpc-tls")]
-        let connector = match &self.tls {
-            Some(tls) => connector.tls(tls.clone()),
-            None if peer.is_tls() && !connector.has_tls() => {
-                connector.tls(ClientTls::system_roots()?)
-            }
-            None => connector,
-        };
+        if peer.is_tls() && !connector.has_tls() {
+            return Ok(connector.tls(ClientTls::system_roots()?));
+        }
         Ok(connector)
     }
 }
@@ -284,8 +307,13 @@ impl Settings {
     }
 
     /// Returns a connector that can reach `peers`.
-    pub(super) async fn iroh_connector(&self, peers: &[&IrohPeer]) -> Result<Dialler> {
-        let dialler = match (&self.server, &self.endpoint, &self.identity, &self.reach) {
+    pub(super) async fn iroh_connector(&self, peers: &[&IrohPeer]) -> Result<Arc<dyn Dial>> {
+        let dialler: Arc<dyn Dial> = match (
+            &self.server,
+            &self.endpoint,
+            &self.identity,
+            &self.reach,
+        ) {
             (Some(server), None, Identity::New, None)
                 if self.network.is_none() && self.lookups.is_empty() =>
             {
@@ -298,22 +326,20 @@ impl Settings {
             }
             #[cfg(feature = "testing")]
             (None, None, identity, _) if self.process.is_some() => {
-                Dialler::Simulated(SimulatedConnector {
-                    process: self.process.clone().expect("the guard has checked it"),
-                    key: identity.key()?.public(),
-                    liveness: self
-                        .network
-                        .as_ref()
-                        .and_then(|it| it.liveness)
-                        .unwrap_or_default(),
-                    offer: None,
-                })
+                let process = self.process.clone().expect("the guard has checked it");
+                Arc::new(SimulatedConnector::new(
+                    process,
+                    identity.key()?.public(),
+                    self.network.as_ref(),
+                ))
             }
             (None, Some(endpoint), Identity::New, None) => {
                 self.lookups.add_to(endpoint)?;
                 let connector = IrohConnector::new(endpoint.clone());
-                let network = self.network.clone();
-                Dialler::Iroh(network.into_iter().fold(connector, IrohConnector::network))
+                Arc::new(match self.network.clone() {
+                    Some(network) => connector.network(network),
+                    None => connector,
+                })
             }
             (None, Some(_), ..) => {
                 return Err(Status::invalid_argument(
@@ -325,100 +351,52 @@ impl Settings {
                 if let Some(reach) = reach {
                     network = network.reach(reach.clone());
                 } else if network.reach.is_none() {
-                    network = network.reach_of_tickets(self.reach_of(peers));
+                    network = network.reach(Reach::of_all(peers.iter().map(|peer| peer.address())));
                 }
                 network.liveness = self.liveness();
                 let endpoint = bind_client(identity.key()?, &network, &self.lookups).await?;
-                Dialler::Iroh(IrohConnector::with_handle(endpoint).network(network))
+                Arc::new(IrohConnector::with_handle(endpoint).network(network))
             }
         };
         let mut offer = self.offers.first().cloned();
-        offer
-            .iter_mut()
-            .for_each(|it| (it.sizes, it.has_login) = (self.sizes, self.login.is_some()));
-        Ok(match dialler {
-            Dialler::Iroh(connector) => {
-                let connector = self
-                    .liveness()
-                    .into_iter()
-                    .fold(connector, IrohConnector::liveness);
-                Dialler::Iroh(offer.into_iter().fold(connector, IrohConnector::with_offer))
-            }
-            #[cfg(feature = "testing")]
-            Dialler::Simulated(it) => Dialler::Simulated(SimulatedConnector {
-                liveness: self.liveness().unwrap_or(it.liveness),
-                offer,
-                ..it
-            }),
-        })
+        if let Some(offer) = &mut offer {
+            (offer.terms.sizes, offer.terms.has_login) = (self.sizes, self.login.is_some());
+            offer.terms.peers = self
+                .server
+                .as_ref()
+                .and_then(|server| server.services.peers.clone());
+        }
+        Ok(dialler.with(self.liveness(), offer))
     }
 
-    /// Returns what all `peers` need. A client with a lookup of its own asks no public service for a key.
-    fn reach_of(&self, peers: &[&IrohPeer]) -> Reach {
-        let mut relays = Vec::new();
-        let addresses = peers.iter().map(|peer| peer.address());
-        for address in addresses.filter(|it| !it.is_empty() || self.lookups.is_empty()) {
-            match Reach::of(address) {
-                Reach::Direct => {}
-                Reach::Relays(own) => {
-                    for relay in own {
-                        if let Err(place) = relays.binary_search(&relay) {
-                            relays.insert(place, relay);
-                        }
-                    }
-                }
-                Reach::Internet => return Reach::Internet,
-            }
+    /// Returns whether the user has said how to find a key without an address.
+    fn finds_keys(&self) -> bool {
+        #[cfg(feature = "testing")]
+        if self.process.is_some() {
+            return true;
         }
-        if relays.is_empty() {
-            Reach::Direct
-        } else {
-            Reach::Relays(relays)
-        }
+        // An existing endpoint has its own lookups, and remembers its peers.
+        self.server.is_some()
+            || self.endpoint.is_some()
+            || !self.lookups.is_empty()
+            || self.reach.is_some()
+            || self.network.iter().any(|network| network.reach.is_some())
     }
-}
-
-/// Splits a list of targets at commas and line ends.
-pub(super) fn split(target: &dyn fmt::Display) -> Vec<String> {
-    let target = trimmed(target);
-    // The path of a socket may contain a comma.
-    let starts = ["unix:", "local:", "http:", "https:", "dns:", "endpoint"];
-    let is_target = |part: &str| starts.iter().any(|it| part.trim().starts_with(it));
-    let is_list = !matches!(target.split_once(':'), Some(("unix" | "local", _)))
-        || target.split(',').skip(1).any(is_target);
-    // A password may contain one too, and its parts must not be taken for targets.
-    let is_list = is_list
-        && (!target.contains('@')
-            || target
-                .split(',')
-                .all(|it| !it.contains('@') || is_target(it)));
-    let targets = target.split(|c| matches!(c, '\n' | '\r') || c == ',' && is_list);
-    targets.map(|it| trimmed(&it)).collect()
-}
-
-/// Returns the text of a target. The flag makes an `IrohPeer` write its addresses, and not only its key.
-pub(super) fn text_of(target: &dyn fmt::Display) -> String {
-    format!("{target:-}")
-}
-
-pub(super) fn trimmed(target: &dyn fmt::Display) -> String {
-    let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
-    text_of(target).trim_matches(is_padding).to_owned()
 }
 
 #[cfg(feature = "grpc")]
 pub(super) fn offer_needs_iroh() -> Status {
     Status::invalid_argument(
-        "`offer` needs iroh: a server cannot call its client over a local socket or a byte stream; use a method that returns a stream instead",
+        "`offer` needs iroh: a server cannot call its client over gRPC, a local socket or a byte stream; connect with the ticket of the server, or use a method that returns a stream",
     )
 }
 
 fn malformed(target: &str) -> Status {
-    let target = crate::text::without_secrets(target);
     Status::invalid_argument(if target.starts_with("endpoint") {
         "the ticket is incomplete or was changed; copy the whole line that the server prints"
             .to_owned()
     } else {
+        let target = crate::text::without_secrets(target);
         format!("{target:?} is not a ticket, a key, or a URL such as http://localhost:50051")
     })
 }

@@ -1,14 +1,20 @@
 //! The channel to a child process or over a byte stream.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use super::settings::{Settings, offer_needs_iroh};
+use super::{
+    members::Members,
+    settings::{Address, Settings, offer_needs_iroh},
+};
 use crate::{
     call::{Request, Response},
-    dispatch::{BoxFuture, Channel, Dispatch},
+    codec::Codec,
+    connection::{ChannelState, Destination},
+    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
+    method::ServiceDescriptor,
     pool::{Pool, PooledChannel},
     status::{Result, Status},
-    transport::grpc::{GrpcConnector, GrpcPeer, LocalTarget},
+    transport::grpc::{GrpcPeer, LocalTarget},
 };
 
 impl Settings {
@@ -32,8 +38,10 @@ impl Settings {
                 .connect_timeout
                 .saturating_add(connector.timeout(peer));
         }
-        let pool = Pool::with_config(connector, config);
-        let channel = pool.channel(peer.clone()).with_hooks(self.hooks());
+        let pool = Pool::with_config(Members::over_grpc(connector), config);
+        let channel = pool
+            .channel(Address::Grpc(peer.clone()))
+            .with_hooks(self.hooks());
         if !self.is_lazy {
             channel.ready().await?;
         }
@@ -43,22 +51,36 @@ impl Settings {
 
 /// A channel whose `close` waits for the end of its stream. When a program exits, the system neither tells the other end of a serial line
 /// nor waits for a child.
-struct OverStream(PooledChannel<GrpcConnector>, LocalTarget);
+struct OverStream(PooledChannel<Arc<Members>>, LocalTarget);
 
 impl Dispatch for OverStream {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
         self.0.dispatch(request)
     }
 
-    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
-        Some(&self.0)
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for OverStream {
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        self.0.codec(service)
+    }
+
+    fn channel_state(&self) -> ChannelState {
+        self.0.channel_state()
+    }
+
+    fn destination(&self) -> Option<Destination> {
+        self.0.destination()
     }
 
     fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             let closed = self.0.close_channel().await;
-            self.1.closed().await;
-            closed
+            closed.and(self.1.closed().await)
         })
     }
 }

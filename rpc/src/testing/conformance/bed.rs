@@ -18,7 +18,6 @@ use crate::{
     call::{Body, Request, Response},
     codec::Codec,
     dispatch::{Dispatch, Layer},
-    method::{MethodDescriptor, ServiceDescriptor},
     status::{Result, Status},
     wire::length_prefix_bytes,
 };
@@ -145,12 +144,8 @@ impl<D: Dispatch> Dispatch for Recording<D> {
         self.0.dispatch(request).await
     }
 
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn resolve(&self, path: &str) -> Option<&'static MethodDescriptor> {
-        self.0.resolve(path)
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.0)
     }
 }
 

@@ -3,7 +3,7 @@
 //! One line generates a test for each case. Cases cannot be excluded.
 //!
 //! ```
-//! use blixard_rpc::{Channel, Memory, Router, call::Peer, codec::Codec, testing::conformance::{Connected, Queued}};
+//! use blixard_rpc::{Channel, Memory, Router, Peer, codec::Codec, testing::conformance::{Connected, Queued}};
 //!
 //! async fn connect(router: Router) -> Connected {
 //!     Connected {

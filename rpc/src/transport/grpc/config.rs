@@ -2,27 +2,30 @@
 
 use std::time::Duration;
 
-use crate::{link::MAX_SILENCE, method::MAX_MESSAGE_BYTES, wire::limits::MAX_METADATA_BYTES};
+use crate::{
+    admission::{MinReserves, ServerLimits, Setting},
+    call::Total,
+    link::MAX_SILENCE,
+    method::MAX_MESSAGE_BYTES,
+};
 
 /// Flow-control window of a stream: maximum number of unread bytes that a peer may send on one stream.
 ///
 /// The window is smaller while a connection has many unread bytes.
-pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+pub(super) const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
 /// Flow-control window of a connection that has room for 64 streams that are not read at all.
 ///
 /// Unread streams use up the window of their connection. With a smaller window, they would block the other calls on the connection. The
 /// window of a server's connection is larger than this value by a small window for each of [`GrpcConfig::max_calls_per_connection`] calls.
 /// Clients use the maximum window of HTTP/2.
-pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 
 /// Maximum number of bytes that are buffered per stream for a peer that does not read, in addition to the peer's window.
-pub const SEND_BUFFER_BYTES: usize = 64 * 1024;
+pub(super) const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Default limit for the bytes of incomplete requests that a server buffers, over all its connections: one hundred requests of maximum
-/// size. The buffer of a message counts, which grows with the received bytes to at most 16 times their number or 4 KiB, and not with the
-/// announced length. A request that consists of one message is complete when the client has ended the stream.
-pub const MAX_INBOUND_BYTES: usize = 100 * MAX_MESSAGE_BYTES;
+/// Default of [`Router::max_inbound_bytes`](crate::Router::max_inbound_bytes): one hundred requests of maximum size.
+pub(super) const MAX_INBOUND_BYTES: usize = Total::DEFAULT_BYTES;
 
 /// Default limit for the bytes of responses that their clients do not read, over all connections of a server. A response counts once its
 /// client has read nothing for [`UNREAD_TIME`].
@@ -31,27 +34,20 @@ pub(super) const MAX_UNREAD_BYTES: usize = 100 * MAX_MESSAGE_BYTES;
 /// Time without progress after which a response counts as unread.
 pub(super) const UNREAD_TIME: Duration = Duration::from_secs(1);
 
-/// Maximum value of [`GrpcConfig::max_calls`] with which a single client certificate may hold all calls. With a higher value, a certificate
-/// may hold half of the calls. On servers that distinguish their callers, the shares of the callers apply instead.
-pub(super) const MAX_CALLS_OF_ONE_CERTIFICATE: usize = 16_384;
-
 /// Time for which a server with roles serves a client that may not call any method. The client receives the reason as the status of its
 /// first calls.
 pub(super) const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
 
-/// Minimum number of connections in each reserve, for operators and for nodes.
-pub(super) const MIN_RESERVED_CONNECTIONS: usize = 32;
+/// Minimum sizes of the reserves. A peer may use half of what is free, so there is room for a response of maximum size.
+const MIN_RESERVES: MinReserves = MinReserves {
+    connections: 32,
+    calls: 64,
+    unread_bytes: 2 * MAX_MESSAGE_BYTES + 1024,
+};
 
-/// Minimum number of calls in each reserve: for operators, for nodes, and for calls with critical priority.
-pub(super) const MIN_RESERVED_CALLS: usize = 64;
-
-/// Minimum size of the reserves for incomplete requests and for unread responses. A peer may use half of what is free, so there is room for
-/// a message of maximum size.
-pub(super) const MIN_RESERVED_BYTES: usize = 2 * MAX_MESSAGE_BYTES + 1024;
-
-/// Maximum size of a header block that a server reads by default, as HTTP/2 counts it. There is room for [`MAX_METADATA_BYTES`] of metadata in base64
-/// and for gRPC's own headers. HTTP/2 rejects larger blocks with status 431 or with a reset.
-pub const MAX_HEADER_BYTES: u32 = 2 * MAX_METADATA_BYTES as u32;
+/// Maximum waiting time for a place if no other connection of the same group gets one either. Then the client is told the reason. Most
+/// clients wait longer (clients of this crate five seconds), so they receive the message before they give up.
+pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maximum size of a header block that a client reads. The limit is higher than for servers, because the trailers of a failed call carry
 /// error details, and because each call chooses its own limits.
@@ -106,13 +102,41 @@ pub struct GrpcConfig {
     /// With the default, the [limits of the router](crate::Router::limits) apply. A higher value raises
     /// them on this server, also for responses.
     pub max_message_bytes: usize,
-    /// Maximum number of buffered bytes of incomplete requests, over all connections. The server rejects calls that would exceed it with
-    /// `RESOURCE_EXHAUSTED`. The default is 1000 MiB.
+    /// The [total memory for requests](crate::Router::max_inbound_bytes), which all transports of the router share. The default is 1000 MiB.
+    ///
+    /// With the default, the total of the router applies. A setting of the router takes precedence. Of two transports, the higher value applies.
     pub max_inbound_bytes: usize,
     /// Keep-alive pings, which detect clients that are gone without closing their connection. `None` disables them. The default is an
     /// interval of 20 seconds and a timeout of 75 seconds. With this value, the timeout follows
     /// [`Router::max_silence`](crate::Router::max_silence).
     pub keep_alive: Option<KeepAlive>,
+}
+
+impl GrpcConfig {
+    pub(super) const fn limits(&self) -> ServerLimits {
+        ServerLimits {
+            transport: "grpc",
+            connections: Setting::new("GrpcConfig::max_connections", self.max_connections),
+            connections_per_identity: Setting::new(
+                "GrpcConfig::max_connections_per_identity",
+                self.max_connections_per_identity,
+            ),
+            connections_per_address: Some(Setting::new(
+                "GrpcConfig::max_connections_per_address",
+                self.max_connections_per_address,
+            )),
+            unknown_connections: "grpc::MAX_UNKNOWN_CONNECTIONS",
+            connection_wait: PLACE_TIMEOUT,
+            calls: Setting::new("GrpcConfig::max_calls", self.max_calls),
+            calls_per_identity: None,
+            calls_per_connection: Setting::new(
+                "GrpcConfig::max_calls_per_connection",
+                self.max_calls_per_connection as usize,
+            ),
+            unread_bytes: Setting::new("GrpcServer::max_unread_bytes", MAX_UNREAD_BYTES),
+            min_reserves: MIN_RESERVES,
+        }
+    }
 }
 
 impl Default for GrpcConfig {

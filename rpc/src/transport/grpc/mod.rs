@@ -24,7 +24,6 @@
 //! | Serve in an axum application, also with gRPC-Web and Connect | [`GrpcServer::into_service`] |
 //! | Serve tonic services on all transports | [`Router::add_tonic`](crate::Router::add_tonic) |
 //! | Give a tonic client any channel | [`Channel::into_tonic`](crate::Channel::into_tonic) |
-//! | Serve tonic services over gRPC alone, outside of the layers | [`GrpcServer::add_service`] |
 //! | Call a server | [`GrpcConnector`], alone or in a [`Pool`](crate::Pool) |
 //! | Call over tonic's `Channel`, with its load balancing or its layers | [`Grpc`] |
 //!
@@ -84,12 +83,9 @@ pub use self::server::Origins;
 #[cfg(feature = "grpc-tls")]
 pub use self::tls::{ClientTls, ServerTls, key_link};
 pub use self::{
-    client::{CONNECT_TIMEOUT, Grpc, GrpcConnection, GrpcConnector, GrpcPeer},
-    config::{
-        CONNECTION_WINDOW_BYTES, GrpcConfig, KeepAlive, MAX_HEADER_BYTES, MAX_INBOUND_BYTES,
-        SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
-    },
-    protocol::{Compressing, Compression, Encoding, MAX_DETAILS_HEADER_BYTES},
+    client::{Grpc, GrpcConnection, GrpcConnector, GrpcPeer},
+    config::{GrpcConfig, KeepAlive},
+    protocol::{Compressing, Compression},
     server::{GrpcHandle, GrpcServer, GrpcService, Listener, MountedServer},
     tonic_code::TonicChannel,
 };

@@ -2,7 +2,7 @@
 //! `fuzzing`.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::VecDeque,
     io,
     net::SocketAddr,
     pin::Pin,
@@ -22,7 +22,7 @@ use super::{
     server::{MessageOptions, ServerState, serve_http2},
 };
 use crate::{
-    call::{BodyStream, Method, Peer},
+    call::{Method, Peer},
     metadata::Metadata,
     platform::block_on,
     platform::lock,
@@ -43,16 +43,15 @@ pub fn requests(
 ) -> (Vec<Bytes>, Result<()>) {
     let method = Method::Path("/fuzz.v1.Fuzz/Call".into());
     let inbound = Inbound::new(Chunks(chunks.into()), method, encoding, limit_bytes);
-    let mut requests = Requests(inbound);
-    let mut requests = Pin::new(&mut requests);
+    let mut requests = crate::call::Body::stream(Requests(inbound));
     let mut cx = Context::from_waker(Waker::noop());
     let mut messages = Vec::new();
     loop {
         let polled = if together {
-            let batch = requests.as_mut().poll_batch(&mut cx);
+            let batch = requests.poll_batch(&mut cx);
             batch.map_ok(|batch| messages.extend(batch))
         } else {
-            let message = requests.as_mut().poll_message(&mut cx);
+            let message = requests.poll_next(&mut cx);
             message.map_ok(|message| messages.push(message))
         };
         match polled {
@@ -120,7 +119,7 @@ pub fn write_timeout(timeout: Duration) -> Option<HeaderValue> {
 
 /// Serves a connection that receives the given chunks and then ends. Returns the data that the server has sent.
 ///
-/// Messages may have at most `max_message_bytes` bytes, and all incomplete requests together four times as many.
+/// Messages may have at most `max_message_bytes` bytes, and all requests together four times as many.
 #[must_use]
 pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Vec<u8> {
     let config = GrpcConfig {
@@ -128,8 +127,9 @@ pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Ve
         ..GrpcConfig::default()
     };
     let all = Encoding::ALL.to_vec();
-    let options = MessageOptions::new(all.clone(), all, max_message_bytes, 4 * max_message_bytes);
-    let shared = Arc::new(ServerState::new(router, options, HashMap::new(), config));
+    let options = MessageOptions::new(all.clone(), all, Some(max_message_bytes));
+    let router = router.max_inbound_bytes(4 * max_message_bytes);
+    let shared = Arc::new(ServerState::new(router, options, config));
     let sent = Arc::default();
     let wire = Wire {
         chunks: chunks.into(),
@@ -143,7 +143,7 @@ pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Ve
         let _ = serve_http2(
             &shared,
             wire,
-            peer,
+            shared.router.caller(&shared.admission, peer),
             (crate::call::HttpCaller::default(), None),
         )
         .await;

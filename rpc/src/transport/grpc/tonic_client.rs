@@ -11,13 +11,12 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use tokio::sync::SetOnce;
 
+use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, Body, BodyStream, Compression, KeepsSending, Request, Response},
+    call::{Body, BodyStream, Compression, Request, Response},
     dispatch::{Channel, Dispatch},
-    metadata::Metadata,
     platform::{Handle, Instant, sleep_until},
     status::Result,
 };
@@ -34,7 +33,11 @@ impl Dispatch for LikeTonic {
             it.requests.encoding().inspect(|it| own.choose(*it));
             Arc::new(own)
         });
-        request.set_extension(KeepsSending);
+        request.state.rare_mut().keeps_sending = true;
+        // The call comes from a client of this program, unless another server has named its caller.
+        if request.peer == crate::call::Peer::Unknown {
+            request.state.arrival = None;
+        }
         if !request.body.is_stream() {
             return self.inner.dispatch(request).await;
         }
@@ -70,16 +73,12 @@ enum Role {
 }
 
 impl BodyStream for Half {
-    fn poll_message(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        self.body.poll_next(cx)
-    }
-
-    fn poll_batch(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        self.body.poll_batch(cx)
-    }
-
-    fn trailers(mut self: Pin<&mut Self>) -> Metadata {
-        self.body.take_trailers()
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        self.body.poll_part(cx, amount)
     }
 }
 

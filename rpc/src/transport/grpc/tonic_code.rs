@@ -5,6 +5,8 @@
 
 use std::{
     convert::Infallible,
+    error::Error as _,
+    iter::successors,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -72,30 +74,40 @@ impl Channel {
 
 /// Keeps the code, the message, the metadata and the details, within the limits of a status on the
 /// network. The code `OK` becomes `UNKNOWN`.
+///
+/// The status may be the error of a tonic client, so its metadata is sent on only after [`Status::with_metadata`]. A message that
+/// tonic has taken from the source error stays in the log of the server.
 impl From<tonic::Status> for Status {
-    fn from(from: tonic::Status) -> Self {
+    fn from(mut from: tonic::Status) -> Self {
         let mut headers = HeaderMap::new();
         // Fails only for values that tonic itself has encoded, after the code was added.
         let _ = from.add_header(&mut headers);
         let read = status::read(&headers).and_then(Result::err);
-        let converted = read
+        let mut converted = read
             .unwrap_or_else(|| Self::unknown(from.message()))
-            .with_accepted();
-        match std::error::Error::source(&from) {
-            Some(_) => converted.with_source(from),
-            None => converted,
+            .with_accepted()
+            .held();
+        if from.source().is_none() {
+            return converted;
         }
+        let mut causes = successors(from.source(), |&cause| cause.source());
+        if causes.any(|cause| from.message().contains(&cause.to_string())) {
+            converted = converted.into_private();
+        }
+        // `Debug` of tonic's status shows the values.
+        from.metadata_mut().clear();
+        converted.with_source(from)
     }
 }
 
-/// Keeps the code, the message, the metadata and the details, within the limits of a status on the
-/// network.
+/// Keeps what a caller would receive: the code, the message, the metadata and the details, within the limits of a status on the
+/// network. The text of a foreign error goes to the log, and the error of one of this crate's clients loses the metadata of its server.
 impl From<Status> for tonic::Status {
     fn from(from: Status) -> Self {
         // A handler may return this status, so it must not say that no handler has run.
-        let (from, mut headers) = (from.with_accepted(), HeaderMap::new());
+        let (from, mut headers) = (from.with_accepted().back_to_tonic(), HeaderMap::new());
         status::write(&from, &mut headers);
-        Self::from_header_map(&headers).unwrap_or_else(|| Self::unknown(from.message()))
+        Self::from_header_map(&headers).unwrap_or_else(|| Self::unknown(from.for_peer().message()))
     }
 }
 
@@ -118,6 +130,6 @@ impl Service<http::Request<Body>> for Hosted {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let service = Arc::clone(&self.0);
-        Box::pin(async move { Ok(answer_by_tonic(&*service, request).await.map(Body::new)) })
+        Box::pin(async move { Ok(answer_by_tonic(&*service, request).await) })
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::OptionFuture};
 use iroh::{
-    Endpoint,
+    Endpoint, SecretKey,
     endpoint::{Connection, Incoming, ServerConfig},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
@@ -28,27 +28,28 @@ use super::{
     network::NetworkConfig,
     peer::IrohPeer,
     quic::Quic,
-    quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES, MIN_RESERVE, MIN_RESERVE_BYTES},
+    quotas::{MAX_CALLS, MAX_UNREAD_BYTES, MIN_RESERVES},
+    ticket::{Holder, KeySource, Permission, Tickets, restricted},
     turns::Turns,
 };
 use crate::{
     admission::{
-        Accounts, Admission, ClientGroup, Full, MAX_UNKNOWN_CONNECTIONS, PendingConnections,
-        Permit, Quota, Quotas,
+        Admission, Caller, ClientGroup, Full, PendingConnections, Permit, Refusal, ServerLimits,
+        Setting,
     },
     call::{GRACE, Peer, Shutdown, Standing},
     connection::Phase,
-    link::{self, CallCount, CloseCode, Limits, Peaks, Services},
+    link::{self, CloseCode, FirstStream, Limits, Peaks, ServedPeer, Services},
     peers::Presence,
-    platform::{Instant, JoinSet, after, sleep, sleep_until, spawn, timeout},
+    platform::{Instant, JoinSet, after, sleep_until, spawn, timeout},
     server::Router,
-    status::OneLine,
+    status::{OneLine, Status},
 };
 
 /// Limits of a server on iroh. See [`Limits`] for the limits of each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcceptConfig {
-    /// Maximum number of open connections. A further connection waits for up to [2 seconds](PLACE_TIMEOUT) until another connection ends.
+    /// Maximum number of open connections. A further connection waits for up to 2 seconds until another connection ends.
     /// It is then closed with a reason that names the limit. The default is 4096.
     pub max_connections: usize,
     /// Maximum number of open connections of one peer. Further connections wait as described for `max_connections`. Meanwhile, the server
@@ -78,6 +79,33 @@ impl Default for AcceptConfig {
     }
 }
 
+impl AcceptConfig {
+    const fn limits(&self) -> ServerLimits {
+        ServerLimits {
+            transport: "iroh",
+            connections: Setting::new("AcceptConfig::max_connections", self.max_connections),
+            connections_per_identity: Setting::new(
+                "AcceptConfig::max_connections_per_peer",
+                self.max_connections_per_peer,
+            ),
+            connections_per_address: None,
+            unknown_connections: "iroh::MAX_UNKNOWN_CONNECTIONS",
+            connection_wait: PLACE_TIMEOUT,
+            calls: Setting::new("IrohServer::max_calls", MAX_CALLS),
+            calls_per_identity: Some(Setting::new(
+                "AcceptConfig::max_calls_per_peer",
+                self.max_calls_per_peer,
+            )),
+            calls_per_connection: Setting::new(
+                "Limits::max_calls",
+                self.connection.max_calls as usize,
+            ),
+            unread_bytes: Setting::new("IrohServer::max_unread_bytes", MAX_UNREAD_BYTES),
+            min_reserves: MIN_RESERVES,
+        }
+    }
+}
+
 /// Serves a [`Router`] on an iroh endpoint. Prefer [`serve`](crate::serve) to start the server, with
 /// [`iroh_with`](crate::setup::Serve::iroh_with) for these settings.
 ///
@@ -85,16 +113,21 @@ impl Default for AcceptConfig {
 /// iroh's router: `iroh::protocol::Router::builder(endpoint).accept(ALPN, server).spawn()`. The server sets the streams and windows of its
 /// connections as calls need them. To let calls survive outages, create the endpoint with
 /// [`transport_config`](super::transport_config).
+///
+/// Unless the router has a rule, clients need the ticket of [`peer`](Self::peer).
+///
+/// Clones share their connections and their ticket. A setter returns a server with connections and limits of its own.
 #[derive(Clone)]
 pub struct IrohServer(Arc<Inner>);
 
 struct Inner {
+    settings: Settings,
+    /// The router of the settings, with the shutdown signal of `admission`.
     router: Arc<Router>,
     services: Services,
-    others: Vec<Other>,
-    config: AcceptConfig,
-    max_silence: Option<Duration>,
-    network: Option<NetworkConfig>,
+    tickets: Arc<Tickets>,
+    /// Connections that have not presented their tickets yet.
+    without_ticket: Arc<PendingConnections>,
     admission: Admission,
     /// Connections that wait for a place.
     waiting: Arc<PendingConnections>,
@@ -103,8 +136,17 @@ struct Inner {
     has_gauges: Once,
 }
 
-/// ALPN and handler of another protocol on the same endpoint.
-type Other = (Vec<u8>, Box<dyn DynProtocolHandler>);
+/// Everything that the user has set.
+#[derive(Clone)]
+struct Settings {
+    router: Router,
+    config: AcceptConfig,
+    limits: ServerLimits,
+    max_silence: Option<Duration>,
+    network: Option<NetworkConfig>,
+    /// ALPN and handler of each other protocol on the same endpoint.
+    others: Vec<(Vec<u8>, Arc<dyn DynProtocolHandler>)>,
+}
 
 impl IrohServer {
     /// Creates a server with the default limits.
@@ -116,27 +158,41 @@ impl IrohServer {
     /// Creates a server with the given limits.
     #[must_use]
     pub fn with_config(router: Router, config: AcceptConfig) -> Self {
-        let admission = Admission::new(Quotas {
-            connections: Quota::new(config.max_connections, MIN_RESERVE),
-            calls: Quota::new(MAX_CALLS, MIN_RESERVE),
-            inbound_bytes: Quota::new(MAX_INBOUND_BYTES, MIN_RESERVE_BYTES),
-            unread_bytes: Quota::new(MAX_UNREAD_BYTES, MIN_RESERVE_BYTES),
-        });
-        let services = Services::new(router.services());
-        let max_silence = router.max_silence;
-        Self(Arc::new(Inner {
-            router: Arc::new(router.with_shutdown(admission.shutdown())),
-            services,
-            admission,
-            waiting: PendingConnections::new(config.max_handshakes),
+        let settings = Settings {
+            max_silence: router.max_silence,
+            router,
             config,
-            max_silence,
+            limits: config.limits(),
             network: None,
             others: Vec::new(),
+        };
+        Self::of(settings, Arc::default())
+    }
+
+    fn of(settings: Settings, tickets: Arc<Tickets>) -> Self {
+        let (admission, router) = settings.router.clone().with_admission(settings.limits);
+        let config = settings.config;
+        Self(Arc::new(Inner {
+            services: Services::new(router.local_services()),
+            settings,
+            router,
+            admission,
+            waiting: PendingConnections::new(config.max_handshakes),
+            without_ticket: PendingConnections::new(
+                config.max_connections.max(config.max_handshakes),
+            ),
+            tickets,
             peaks: Arc::default(),
             handshakes: AtomicUsize::new(0),
             has_gauges: Once::new(),
         }))
+    }
+
+    /// Returns a server with changed settings. Clones of this server may be serving, so they stay as they are.
+    fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = self.0.settings.clone();
+        change(&mut settings);
+        Self::of(settings, Arc::clone(&self.0.tickets))
     }
 
     /// Sets the maximum time for which a client may be silent. After this time its connection is closed, and its calls are cancelled. The
@@ -147,84 +203,56 @@ impl IrohServer {
     ///
     /// A shorter time releases the resources of calls sooner, but cancels the calls of devices that need longer to change their network. A
     /// longer time must also be set on the clients. An endpoint without a `NetworkConfig` must allow it in its `max_idle_timeout`.
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
     #[must_use]
-    pub fn max_silence(mut self, max_silence: Duration) -> Self {
-        let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
-        inner.max_silence = Some(max_silence);
-        self
+    pub fn max_silence(self, max_silence: Duration) -> Self {
+        self.with(|settings| settings.max_silence = Some(max_silence))
     }
 
     /// Sets the settings with which the endpoint was [created](NetworkConfig::endpoint). With
     /// [`spawn`](Self::spawn), far clients then get the windows and the congestion control that they need.
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
     #[must_use]
-    pub fn network(mut self, network: NetworkConfig) -> Self {
-        let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
-        let timeout = network.liveness.map(|it| it.timeout);
-        inner.max_silence = inner.max_silence.or(timeout);
-        inner.network = Some(network);
-        self
+    pub fn network(self, network: NetworkConfig) -> Self {
+        self.with(|settings| {
+            let timeout = network.liveness.map(|liveness| liveness.timeout);
+            settings.max_silence = settings.max_silence.or(timeout);
+            settings.network = Some(network);
+        })
     }
 
     /// Sets the maximum number of calls in flight over all connections. Further calls are answered with `RESOURCE_EXHAUSTED`. The default
-    /// is 262,144 ([`MAX_CALLS`]).
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
+    /// is 262,144.
     #[must_use]
-    pub fn max_calls(mut self, max: usize) -> Self {
-        self.quotas().calls = Quota::new(max, MIN_RESERVE);
-        self
+    pub fn max_calls(self, max: usize) -> Self {
+        self.with(|settings| settings.limits.calls.max = max)
     }
 
-    /// Sets the maximum number of bytes of large messages that have not arrived completely, over all connections. Calls that exceed it end
-    /// with `RESOURCE_EXHAUSTED`. The default is 1000 MiB ([`MAX_INBOUND_BYTES`]).
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
+    /// Sets the [total memory for requests](Router::max_inbound_bytes), which all transports of the router share. A setting of the router
+    /// takes precedence. Of two transports, the higher value applies. The default is 1000 MiB.
     #[must_use]
-    pub fn max_inbound_bytes(mut self, max: usize) -> Self {
-        self.quotas().inbound_bytes = Quota::new(max, MIN_RESERVE_BYTES);
+    pub fn max_inbound_bytes(self, max: usize) -> Self {
+        let total = &self.0.router.memory.total;
+        total.set(max, "IrohServer::max_inbound_bytes");
         self
     }
 
     /// Sets the maximum number of bytes of responses that their clients do not read, over all connections. A response counts if its client
     /// has read nothing for one second. Requests that handlers do not read count from 48 MiB on each connection.
-    /// Calls that exceed the limit are cancelled. The default is 1000 MiB ([`MAX_UNREAD_BYTES`]).
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
+    /// Calls that exceed the limit are cancelled. The default is 1000 MiB.
     #[must_use]
-    pub fn max_unread_bytes(mut self, max: usize) -> Self {
-        self.quotas().unread_bytes = Quota::new(max, MIN_RESERVE_BYTES);
-        self
-    }
-
-    fn quotas(&mut self) -> &mut Quotas {
-        let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
-        &mut inner.admission.quotas
+    pub fn max_unread_bytes(self, max: usize) -> Self {
+        self.with(|settings| settings.limits.unread_bytes.max = max)
     }
 
     /// Adds another protocol that [`spawn`](Self::spawn) serves on the same endpoint, such as the protocol for blobs. The limits of this
     /// server on handshakes and connections also apply to the other protocol. All other limits are the responsibility of its handler. The
     /// handler is notified when the server is shut down.
-    ///
-    /// # Panics
-    /// Panics if the server was cloned.
     #[must_use]
     pub fn beside(
-        mut self,
+        self,
         alpn: impl Into<Vec<u8>>,
         handler: impl Into<Box<dyn DynProtocolHandler>>,
     ) -> Self {
-        let inner = Arc::get_mut(&mut self.0).expect("the server was not cloned");
-        inner.others.push((alpn.into(), handler.into()));
-        self
+        self.with(|settings| settings.others.push((alpn.into(), handler.into().into())))
     }
 
     /// Serves on `endpoint` until [`ServerHandle::shutdown`] is called. Prefer [`Serve::endpoint`](crate::setup::Serve::endpoint).
@@ -232,7 +260,7 @@ impl IrohServer {
     /// The endpoint must have no other protocols than those added by [`beside`](Self::beside).
     ///
     /// # Panics
-    /// Panics if called outside of a tokio runtime.
+    /// Panics if called outside of a tokio runtime, and as [`peer`](Self::peer) does.
     #[must_use]
     pub fn spawn(self, endpoint: Endpoint) -> ServerHandle {
         self.spawn_with(endpoint, None)
@@ -245,13 +273,15 @@ impl IrohServer {
         network: Option<NetworkConfig>,
     ) -> ServerHandle {
         self = self.or_network(network);
+        self.open_given(&endpoint);
         self.add_gauges();
-        let others = self.0.others.iter().map(|(alpn, _)| alpn.clone());
+        let others = self.0.settings.others.iter().map(|(alpn, _)| alpn.clone());
         let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
         endpoint.set_alpns(alpns.clone());
-        let settings = self.0.network.clone().map(|mut network| {
+        let settings = self.0.settings.network.clone().map(|mut network| {
             if let Some(limit) = self
                 .0
+                .settings
                 .max_silence
                 .filter(|it| Some(*it) > network.max_silence().max(Some(ROAMING_TIMEOUT)))
             {
@@ -267,7 +297,7 @@ impl IrohServer {
             };
             // Near clients keep the settings of the endpoint, unless these would end a silence too early.
             [
-                (self.0.max_silence > Some(ROAMING_TIMEOUT)).then(|| of(Distance::Near)),
+                (self.0.settings.max_silence > Some(ROAMING_TIMEOUT)).then(|| of(Distance::Near)),
                 Some(of(Distance::Far)),
             ]
         });
@@ -286,12 +316,47 @@ impl IrohServer {
         }
     }
 
-    pub(crate) fn or_network(mut self, network: Option<NetworkConfig>) -> Self {
-        let is_unset = Arc::get_mut(&mut self.0).is_some_and(|it| it.network.is_none());
-        network
-            .filter(|_| is_unset)
-            .into_iter()
-            .fold(self, Self::network)
+    pub(crate) fn or_network(self, network: Option<NetworkConfig>) -> Self {
+        // A clone that the program keeps must remain the running server.
+        let is_unset = Arc::strong_count(&self.0) == 1 && self.0.settings.network.is_none();
+        match network {
+            Some(network) if is_unset => self.network(network),
+            _ => self,
+        }
+    }
+
+    /// Returns the address and the ticket with which clients dial this server on `endpoint`.
+    ///
+    /// Behind the router of iroh, this call also tells the server its key, and so its ticket and its stored revocations. Make it once before
+    /// that router starts.
+    ///
+    /// # Panics
+    /// Panics if the files in which an earlier server with this key has stored its ticket or its revocations are damaged.
+    /// [`serve`](crate::serve) returns an error instead.
+    #[must_use]
+    pub fn peer(&self, endpoint: &Endpoint) -> IrohPeer {
+        self.open_given(endpoint);
+        self.issue(endpoint.addr().into())
+    }
+
+    fn open_given(&self, endpoint: &Endpoint) {
+        if let Err(status) = self.open(endpoint.secret_key(), KeySource::Given) {
+            panic!("{}", status.message());
+        }
+    }
+
+    /// Tells the server its key, from which its ticket and the files of its revocations follow.
+    pub(crate) fn open(&self, key: &SecretKey, source: KeySource<'_>) -> Result<(), Status> {
+        self.0.tickets.open(&self.0.router, key, source)
+    }
+
+    /// Completes the address of this server to its ticket.
+    pub(crate) fn issue(&self, address: IrohPeer) -> IrohPeer {
+        self.0.tickets.issue(&self.0.router, address)
+    }
+
+    pub(crate) fn replace_ticket(&self) -> Result<(), Status> {
+        self.0.tickets.replace(&self.0.router)
     }
 
     /// Returns the number of open connections.
@@ -327,18 +392,32 @@ impl IrohServer {
     /// Serves a connection until it ends.
     pub(super) async fn serve(&self, connection: impl Quic) {
         let key = connection.peer();
-        let Some((_place, accounts)) =
-            Box::pin(self.place(ClientGroup::of(&key), &connection)).await
+        let (first, permission) = match Box::pin(self.check_ticket(&connection)).await {
+            Ok(presented) => presented.unzip(),
+            Err(None) => return,
+            Err(Some(refusal)) => return self.0.router.refused(&key, "iroh", refusal.message()),
+        };
+        let Some((_place, caller)) = Box::pin(self.place(ClientGroup::of(&key), &connection)).await
         else {
             return;
         };
         tracing::debug!(peer = %key, "a connection was opened");
-        let (_open, served) = (self.0.admission.open(), self.served(&accounts));
+        let (_open, mut served) = (self.0.admission.open(), self.served(&caller));
+        let mut holder = match permission {
+            Some(Permission::Ticket(holder)) => Some(holder),
+            Some(Permission::Known(services)) => {
+                served.router = Arc::new(restricted(&self.0.router, services));
+                served.services = Services::default();
+                None
+            }
+            None => None,
+        };
         let link = connection
             .clone()
-            .serving(served.limits.max_calls, self.0.max_silence)
+            .serving(served.limits.max_calls, self.0.settings.max_silence)
             .kept_alive(
                 self.0
+                    .settings
                     .network
                     .as_ref()
                     .map_or(KEEP_ALIVE, NetworkConfig::keep_alive),
@@ -347,41 +426,59 @@ impl IrohServer {
             return;
         };
         let session = admitted.0.session.clone();
-        let stop = (accounts.standing == Some(Standing::Unknown)).then(watch::Sender::default);
+        let stop = caller.standing().map(|_| watch::Sender::default());
         let drain = stop
             .as_ref()
             .map_or_else(|| self.shutdown_signal().0, watch::Sender::subscribe);
         let unwelcome = async {
             match &stop {
-                Some(stop) => Box::pin(self.unknown(&connection, stop)).await,
-                None => self.forgotten(&connection, &accounts).await,
+                Some(stop) => Box::pin(self.follow_roles(&connection, &caller, stop)).await,
+                None => std::future::pending().await,
             }
         };
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
-        let mut served = pin!(served.accepted(link.clone(), admitted, drain));
+        let mut served = pin!(served.accepted((link.clone(), first), admitted, drain));
         select! {
             () = &mut served => {}
             () = unwelcome => session.close(&link.end_reason()),
+            Some(()) = OptionFuture::from(holder.as_mut().map(Holder::expired)) => {
+                session.close(REPLACED);
+                link.close(CloseCode::Done, REPLACED);
+            }
         }
         tracing::debug!(peer = %key, "a connection ended");
     }
 
+    /// Waits for the ticket of a client, if the server has no rule. That precedes the wait for a place, so that strangers hold none.
+    async fn check_ticket<L: Quic>(
+        &self,
+        connection: &L,
+    ) -> Result<Option<(FirstStream<L>, Permission)>, Option<Status>> {
+        if self.0.router.names_its_callers() {
+            return Ok(None);
+        }
+        let (_waiting, evicted) = self
+            .0
+            .without_ticket
+            .add(ClientGroup::of(&connection.peer()));
+        let (code, reason) = tokio::select! {
+            biased;
+            checked = self.0.tickets.check(connection, self.0.settings.config.connection.first_frame, &self.0.router) => return checked.map(Some),
+            () = self.shutdown_signal().begun() => (CloseCode::Drained, "the server is shutting down"),
+            _ = evicted => (CloseCode::TooManyConnections, "too many clients have not presented their tickets yet (`AcceptConfig::max_connections`)"),
+        };
+        connection.close(code, reason);
+        Err(Some(Status::unavailable(reason)))
+    }
+
     /// Returns the services and limits for a server that this side has dialled.
     pub(super) fn offered_to(&self, key: &Peer) -> Served {
-        self.served(&self.accounts(ClientGroup::of(key), key))
+        self.served(&self.0.router.caller(&self.0.admission, key.clone()))
     }
 
-    fn accounts(&self, group: ClientGroup, key: &Peer) -> Arc<Accounts> {
-        self.0.admission.accounts(
-            group,
-            self.0.router.standing(key),
-            self.0.config.max_calls_per_peer,
-        )
-    }
-
-    fn served(&self, accounts: &Arc<Accounts>) -> Served {
+    fn served(&self, caller: &Arc<Caller>) -> Served {
         self.add_gauges();
-        let (standing, mut limits) = (accounts.standing, self.0.config.connection);
+        let (standing, mut limits) = (caller.standing(), self.0.settings.config.connection);
         if standing == Some(Standing::Unknown) {
             limits.max_calls = UNKNOWN_PEER_CALLS;
         }
@@ -394,7 +491,7 @@ impl IrohServer {
                 _ => self.0.services.clone(),
             },
             limits,
-            calls: Arc::new(CallCount::of(accounts)),
+            calls: ServedPeer::new(Arc::clone(caller)),
             peaks: Arc::clone(&self.0.peaks),
         }
     }
@@ -403,16 +500,33 @@ impl IrohServer {
         &self.0.router
     }
 
-    /// Closes the connection of an unknown peer when it has had time to learn why its calls are denied.
+    /// Ends the connection of a peer whose limits no longer suit its roles. `stop` drains the connection, also at the shutdown.
     ///
-    /// If the peer has gained a role meanwhile, its calls in flight continue. New calls move to another
-    /// connection, because this one has the limits of a stranger.
-    async fn unknown(&self, connection: &impl Quic, stop: &watch::Sender<Option<Instant>>) {
+    /// An unknown peer has time to learn why its calls are denied. If it has gained a role meanwhile, or a known peer loses one, the calls in
+    /// flight continue. New calls move to another connection, which has the right limits.
+    async fn follow_roles(
+        &self,
+        connection: &impl Quic,
+        caller: &Caller,
+        stop: &watch::Sender<Option<Instant>>,
+    ) {
+        let is_stranger = caller.standing() == Some(Standing::Unknown);
+        let changed = async {
+            if is_stranger {
+                sleep_until(Instant::now() + UNKNOWN_PEER_TIME).await;
+            } else {
+                caller.demoted().await;
+            }
+        };
         let mut shutdown = self.shutdown_signal().0;
-        if timeout(UNKNOWN_PEER_TIME, link::drain_begins(&mut shutdown))
-            .await
-            .is_err()
-            && self.is_unknown(connection)
+        select! {
+            until = link::drain_begins(&mut shutdown) => {
+                stop.send_replace(Some(until));
+                return std::future::pending().await;
+            }
+            () = changed => {}
+        }
+        if caller.current_standing() == Some(Standing::Unknown) && (is_stranger || caller.is_idle())
         {
             return dismiss(connection);
         }
@@ -421,72 +535,18 @@ impl IrohServer {
         connection.close(CloseCode::Shutdown, "the server shuts down");
     }
 
-    /// Closes the connection of a peer that is not known any more, and has no calls in flight.
-    async fn forgotten(&self, connection: &impl Quic, accounts: &Accounts) {
-        if accounts.standing.is_none() {
-            return std::future::pending().await;
-        }
-        loop {
-            sleep(STANDING_INTERVAL).await;
-            if self.is_unknown(connection) && accounts.in_flight() == 0 {
-                return dismiss(connection);
-            }
-        }
-    }
-
-    fn is_unknown(&self, connection: &impl Quic) -> bool {
-        self.0.router.standing(&connection.peer()) == Some(Standing::Unknown)
-    }
-
     /// Shows the limits to inspection. The settings cannot be changed afterwards.
     pub(super) fn add_gauges(&self) {
-        let Some(journal) = self.0.router.peers.as_ref().and_then(|it| it.journal()) else {
-            return;
-        };
-        let this = Arc::downgrade(&self.0);
-        let read = move || {
-            let this = this.upgrade()?;
-            let Inner {
-                admission, config, ..
-            } = &*this;
-            let of_peer = admission
-                .places
-                .most(|it| matches!(it, ClientGroup::Identity(_)));
-            let of_connection = this.router.peers.as_ref()?.most_calls("iroh");
-            Some(vec![
-                ("AcceptConfig::max_connections", admission.places.gauge()),
-                (
-                    "AcceptConfig::max_connections_per_peer",
-                    (of_peer, config.max_connections_per_peer),
-                ),
-                (
-                    "iroh::MAX_UNKNOWN_CONNECTIONS",
-                    (admission.unknown_places.gauge().0, MAX_UNKNOWN_CONNECTIONS),
-                ),
-                (
-                    "AcceptConfig::max_handshakes",
-                    (this.handshakes.load(Relaxed), config.max_handshakes),
-                ),
-                ("IrohServer::max_calls", admission.quotas.calls.gauge()),
-                (
-                    "AcceptConfig::max_calls_per_peer",
-                    (admission.most_calls(), config.max_calls_per_peer),
-                ),
-                (
-                    "Limits::max_calls",
-                    (of_connection, config.connection.max_calls as usize),
-                ),
-                (
-                    "IrohServer::max_inbound_bytes",
-                    admission.quotas.inbound_bytes.gauge(),
-                ),
-                (
-                    "IrohServer::max_unread_bytes",
-                    admission.quotas.unread_bytes.gauge(),
-                ),
-            ])
-        };
-        self.0.has_gauges.call_once(|| journal.add_gauges(read));
+        self.0.has_gauges.call_once(|| {
+            self.0.router.add_gauges(&self.0, |this| {
+                let handshakes = (
+                    this.handshakes.load(Relaxed),
+                    this.settings.config.max_handshakes,
+                );
+                let handshakes = vec![("AcceptConfig::max_handshakes", handshakes)];
+                (&this.router, &this.admission, handshakes)
+            });
+        });
     }
 
     /// Serves a connection of another protocol until it ends.
@@ -503,7 +563,12 @@ impl IrohServer {
             return;
         };
         // The session is never listed. It lets a revocation find the connection.
-        let presence = Presence::new(key.clone(), "iroh", None, self.0.router.peers.as_ref());
+        let presence = Presence::new(
+            key.clone(),
+            "iroh",
+            Default::default(),
+            self.0.router.peers.as_ref(),
+        );
         presence.session.lifecycle().enter(Phase::Ready);
         if let Some(activity) = presence.session.activity() {
             let link = connection.clone();
@@ -512,7 +577,7 @@ impl IrohServer {
         let served = tokio::select! {
             biased;
             why = presence.session.closed() => return connection.close_with(0, why.message()),
-            served = self.0.others[at].1.accept(other) => served,
+            served = self.0.settings.others[at].1.accept(other) => served,
         };
         if let Err(error) = served {
             tracing::debug!(peer = %key, error = %OneLine(&error), "a connection of another protocol ended");
@@ -524,48 +589,48 @@ impl IrohServer {
         &self,
         group: ClientGroup,
         connection: &impl Quic,
-    ) -> Option<(Permit, Arc<Accounts>)> {
-        let (peer, all) = (connection.peer(), self.0.config.max_connections);
-        let max = match group {
-            ClientGroup::OtherProtocol(_) => usize::MAX,
-            _ => self.0.config.max_connections_per_peer,
-        };
-        let accounts = self.accounts(group.clone(), &peer);
+    ) -> Option<(Permit, Arc<Caller>)> {
+        let (peer, admission) = (connection.peer(), &self.0.admission);
+        let caller = admission.caller(group.clone(), peer.clone(), Some(self.0.router.clone()));
         let evicted = async {
             let (waiting, evicted) = self.0.waiting.add(group.clone());
             waiting.mark_active();
             evicted.await
         };
-        let full = tokio::select! {
+        let refusal = tokio::select! {
             biased;
             () = self.shutdown_signal().begun() => None,
-            place = self.0.admission.place(group.clone(), &accounts, max, PLACE_TIMEOUT) => match place {
-                Ok(place) => return Some((place, accounts)),
-                Err(full) => Some(full),
+            place = admission.admit_connection(&group, &caller) => match place {
+                Ok(place) => return Some((place, caller)),
+                Err(refusal) => Some(refusal),
             },
             _ = connection.closed() => return None,
-            _ = evicted => Some(Full::Server),
+            _ = evicted => Some(admission.crowded(&group)),
         };
-        let reason = match full {
+        let reason = match &refusal {
             None => "the server is shutting down".to_owned(),
-            Some(Full::Unknown) => {
+            Some(Refusal {
+                full: Full::Unknown,
+                ..
+            }) => {
                 dismiss(connection);
                 self.0
                     .router
                     .refused(&peer, "iroh", &connection.end_reason());
                 return None;
             }
-            Some(_) if self.0.admission.places.taken(&group) >= max => format!(
-                "the peer has as many connections as one peer may have: {max} (`AcceptConfig::max_connections_per_peer`)"
-            ),
-            Some(_) => format!(
-                "the server has as many connections as it takes: {all} (`AcceptConfig::max_connections`)"
-            ),
+            Some(Refusal {
+                full: Full::Peer,
+                reason,
+            }) => format!("the peer has as many connections as one peer may have: {reason}"),
+            Some(Refusal { reason, .. }) => {
+                format!("the server has as many connections as it takes: {reason}")
+            }
         };
         tracing::warn!(%peer, reason, "refused a connection");
         self.0.router.refused(&peer, "iroh", &reason);
         connection.close(
-            full.map_or(CloseCode::Drained, |_| CloseCode::TooManyConnections),
+            refusal.map_or(CloseCode::Drained, |_| CloseCode::TooManyConnections),
             &reason,
         );
         None
@@ -605,16 +670,15 @@ impl ProtocolHandler for IrohServer {
 
 /// Time for which a server that distinguishes callers keeps the connection of an unknown peer. Its calls are denied in this time, so that
 /// the peer learns the reason.
-pub const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
+pub(super) const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
 
-/// Interval in which the server checks whether the peer of an open connection is still known.
-const STANDING_INTERVAL: Duration = Duration::from_secs(10);
+const REPLACED: &str = "the server has replaced its ticket";
 
 /// Maximum number of calls in flight of an unknown peer.
 const UNKNOWN_PEER_CALLS: u32 = 16;
 
 /// Maximum time for which a connection waits while the server or its peer is at the limit of connections.
-pub const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum time for handshakes that are still running at the end of a shutdown.
 const HANDSHAKE_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -639,10 +703,10 @@ impl ServerHandle {
         &self.endpoint
     }
 
-    /// Returns the address with which clients dial this server.
+    /// Returns the address and the ticket with which clients dial this server.
     #[must_use]
     pub fn peer(&self) -> IrohPeer {
-        self.endpoint.addr().into()
+        self.server.peer(&self.endpoint)
     }
 
     /// Returns the server.
@@ -665,7 +729,7 @@ impl ServerHandle {
         {
             accepting.abort();
         }
-        for (_, handler) in &self.server.0.others {
+        for (_, handler) in &self.server.0.settings.others {
             handler.shutdown().await;
         }
         self.endpoint.close().await;
@@ -712,7 +776,7 @@ async fn accept_loop(
                 it.ignore()
             }
         });
-        while handshakes.len() < server.0.config.max_handshakes.max(1)
+        while handshakes.len() < server.0.settings.config.max_handshakes.max(1)
             && let Some((turn, incoming)) = turns.next(now)
         {
             handshakes
@@ -738,21 +802,24 @@ async fn handshake(
             Some(settings) => incoming.accept_with(settings)?,
             None => incoming.accept()?,
         };
-        if server.0.others.is_empty() {
+        if server.0.settings.others.is_empty() {
             return Ok((None, accepting.await?));
         }
         let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
-        let mut others = server.0.others.iter();
+        let mut others = server.0.settings.others.iter();
         match others.position(|(other, _)| *other == alpn) {
             Some(at) => {
-                let connection = server.0.others[at].1.on_accepting(accepting).await?;
+                let connection = server.0.settings.others[at]
+                    .1
+                    .on_accepting(accepting)
+                    .await?;
                 Ok((Some(at), connection))
             }
             None => Ok((None, accepting.await?)),
         }
     };
     let connected: Result<(_, Connection), AcceptError> =
-        match timeout(server.0.config.handshake_timeout, connected).await {
+        match timeout(server.0.settings.config.handshake_timeout, connected).await {
             Ok(connected) => connected,
             Err(_) => return tracing::debug!(?from, "a handshake took too long"),
         };

@@ -10,7 +10,10 @@ use iroh::{
 };
 
 use super::congestion::cubic;
-use crate::link::{DEFAULT_MAX_CALLS, MAX_SILENCE};
+use crate::{
+    link::{DEFAULT_MAX_CALLS, MAX_SILENCE},
+    platform::without_public_dns,
+};
 
 /// Name of the protocol in the QUIC handshake.
 pub const ALPN: &[u8] = b"blixard-rpc/1";
@@ -34,16 +37,16 @@ pub const KEEP_ALIVE: Duration = crate::link::KEEP_ALIVE;
 
 /// Number of bytes that a peer may send on a stream ahead of the reader.
 ///
-/// Streams that are not read must not exhaust [`CONNECTION_WINDOW_BYTES`], because this would block all other streams of the connection.
+/// Streams that are not read must not exhaust `CONNECTION_WINDOW_BYTES`, because this would block all other streams of the connection.
 /// From 2 MiB on, a stream can also overflow the socket of a near peer, and iroh then closes the
 /// connection.
-pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+pub(super) const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
 /// Window of a stream on a far connection, which fills 100 Mbit/s at a round trip of 300 ms.
 ///
 /// iroh's QUIC implementation closes a connection if losses leave more than 1024 gaps in one stream.
 /// This window has at most 3,600 packets, in which random losses of any rate leave at most 900 gaps.
-pub const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+pub(super) const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 /// Further ALPN with which a client asks for the settings of a far connection. No server selects it.
 pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
@@ -52,21 +55,13 @@ pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
 pub(super) const PATIENT_ALPN: &[u8] = b"blixard-rpc/patient";
 
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
-pub const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 
 /// Number of bytes on a connection that may be sent without being acknowledged.
 ///
 /// All streams share this window. It has room for the large messages that are written at the same time, and the same amount again for
 /// streams and small calls. If many streams fill the window nevertheless, acknowledged bytes first make room for small calls.
-pub const SEND_WINDOW_BYTES: u64 = 2 * CONNECTION_WINDOW_BYTES as u64;
-
-/// Number of packets after which commit `aaa05ce` asked peers for an acknowledgement. No longer used.
-///
-/// Do not set `ack_frequency_config` on an endpoint: iroh 1.4 can then abort the process when a peer is lost directly after the handshake.
-pub const ACK_PACKETS: u32 = 40;
-
-/// Time after which commit `aaa05ce` asked peers for an acknowledgement. No longer used: see [`ACK_PACKETS`].
-pub const ACK_DELAY: Duration = Duration::from_millis(1);
+pub(super) const SEND_WINDOW_BYTES: u64 = 2 * CONNECTION_WINDOW_BYTES as u64;
 
 /// Number of streams that a peer may open for its lanes, in addition to the streams of its calls.
 pub(super) const LANE_STREAMS: u32 = 64;
@@ -99,11 +94,13 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
 /// [`connect`](crate::connect), which bind their own endpoints.
 ///
 /// `preset` determines how peers are found: `iroh::endpoint::presets::N0` across the internet, and `Minimal` only by known addresses.
+/// The endpoint asks only the name servers of the system, unless the preset has a resolver.
 ///
 /// # Errors
 /// Fails if the sockets cannot be bound.
 pub async fn bind(preset: impl Preset, key: SecretKey) -> Result<Endpoint, BindError> {
-    Endpoint::builder(preset)
+    without_public_dns(iroh::endpoint::Builder::empty())
+        .preset(preset)
         .secret_key(key)
         .alpns(vec![ALPN.to_vec()])
         .transport_config(transport_config())

@@ -13,6 +13,7 @@ use super::{
     accept::IrohServer,
     config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
     congestion::Distance,
+    duplex::Terms,
     error::{explain_dial, is_refusal, is_violation},
     handle::{Dial, EndpointHandle},
     link::IrohLink,
@@ -24,9 +25,8 @@ use super::{
 };
 use crate::{
     dispatch::Connect,
-    link::{CloseCode, Connection, LivenessConfig},
+    link::{CloseCode, Connection, Credential, LivenessConfig},
     platform::{Instant, sleep, timeout},
-    size_limits::SizeLimits,
     status::{Result, Status},
     text::no_answer,
 };
@@ -121,11 +121,12 @@ impl IrohConnector {
     /// # Errors
     /// Returns `UNAVAILABLE` with the reason if the peer cannot be reached.
     pub async fn dial(&self, peer: impl Into<IrohPeer>) -> Result<IrohConnection> {
-        self.attempt(peer.into().address(), Duration::ZERO).await
+        self.attempt(&peer.into(), Duration::ZERO).await
     }
 
     /// Dials a peer, and waits for the end of an outage of up to this length.
-    async fn attempt(&self, address: &EndpointAddr, outage: Duration) -> Result<IrohConnection> {
+    async fn attempt(&self, peer: &IrohPeer, outage: Duration) -> Result<IrohConnection> {
+        let address = peer.address();
         if self.endpoint.is_orphaned() {
             return Err(Status::failed_precondition(
                 "the runtime on which the channel was connected has ended: keep that runtime, or \
@@ -166,10 +167,12 @@ impl IrohConnector {
             why = Box::pin(self.expired(address, &relays, outage)) => return Err(unreachable(why)),
         };
         drop(opened);
+        // The handshake has proved that the other side has the key of the ticket.
+        let credential = Credential::new(&link, peer.secret).await;
         let Some(offer) = &self.offer else {
-            return Ok(Connection::new(link, self.liveness));
+            return Ok(Connection::presenting(link, self.liveness, credential));
         };
-        let connection = (offer.serve)(offer, link, self.liveness);
+        let connection = (offer.serve)(offer, (link, credential), self.liveness);
         // The offer must be the first frame that the server reads.
         connection.hello().await?;
         Ok(connection)
@@ -339,7 +342,7 @@ impl Connect for IrohConnector {
             Some(_) => Duration::ZERO,
             None => OUTAGE_TIMEOUT.min(self.liveness.timeout),
         };
-        self.attempt(peer.address(), outage).await
+        self.attempt(peer, outage).await
     }
 
     async fn closed(connection: &IrohConnection) -> Status {
@@ -363,27 +366,24 @@ impl Connect for IrohConnector {
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) server: IrohServer,
-    /// Limits of the calls that the handlers make to their caller.
-    pub(crate) sizes: SizeLimits,
-    pub(crate) has_login: bool,
+    pub(crate) terms: Terms,
     /// A pointer, so that the linker removes the server from clients that offer nothing.
-    serve: fn(&Self, IrohLink, LivenessConfig) -> IrohConnection,
+    serve: fn(&Self, Dialled, LivenessConfig) -> IrohConnection,
 }
+
+type Dialled = (IrohLink, Option<Box<Credential<IrohLink>>>);
 
 impl Offer {
     pub(crate) fn new(server: IrohServer) -> Self {
         Self {
             server,
-            sizes: SizeLimits::new(),
-            has_login: false,
+            terms: Terms::default(),
             serve: |offer, link, liveness| {
-                let peer = link.connection().remote_id();
-                offer.server.offered_to(&peer.into()).dialled(
-                    link,
-                    liveness,
-                    offer.sizes,
-                    offer.has_login,
-                )
+                let peer = link.0.connection().remote_id();
+                offer
+                    .server
+                    .offered_to(&peer.into())
+                    .dialled(link, liveness, &offer.terms)
             },
         }
     }

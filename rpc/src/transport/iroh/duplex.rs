@@ -15,15 +15,26 @@ use crate::{
     call::{Request, Shutdown, Standing},
     dispatch::{Channel, Layer as _},
     link::{
-        self, CallCount, CloseCode, Connection, Direction, Drain, Limits, LivenessConfig, Offering,
-        Peaks, Services,
+        self, CloseCode, Connection, Credential, Direction, Drain, FirstStream, Limits,
+        LivenessConfig, Offering, Peaks, ServedPeer, Services,
     },
     middleware::{Next, from_fn},
-    peers::Presence,
+    peers::{ConnectedPeers, Presence},
     platform::{Handle, spawn},
     server::Router,
     size_limits::SizeLimits,
+    status::Status,
 };
+
+/// The settings of a client that apply to its offer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Terms {
+    /// Limits of the calls that the handlers make to their caller.
+    pub(crate) sizes: SizeLimits,
+    pub(crate) has_login: bool,
+    /// The peers of the server that dials. Its revocations also end what it offers.
+    pub(crate) peers: Option<ConnectedPeers>,
+}
 
 /// The services and limits of one connection.
 pub(super) struct Served {
@@ -31,7 +42,7 @@ pub(super) struct Served {
     pub(super) standing: Option<Standing>,
     pub(super) services: Services,
     pub(super) limits: Limits,
-    pub(super) calls: Arc<CallCount>,
+    pub(super) calls: Arc<ServedPeer>,
     pub(super) peaks: Arc<Peaks>,
 }
 
@@ -45,20 +56,29 @@ impl Served {
             activity.set_meter(move || link.traffic());
         }
         self.calls.session.get_or_init(|| presence.session.clone());
-        (presence, router)
+        (presence, router.paid_by(&self.calls.caller))
     }
 
     /// Admits a client, or closes its connection with the reason.
     pub(super) async fn admit(
-        &self,
+        &mut self,
         link: &impl Quic,
         shutdown: Shutdown,
     ) -> Option<(Presence, Router)> {
-        let (presence, router) = self.open(link);
+        let (mut presence, router) = self.open(link);
+        let admitted = async {
+            presence.admit(self.router.admit.as_ref()).await?;
+            Ok::<_, Status>(presence.may_learn_services().await)
+        };
         tokio::select! {
             biased;
-            verdict = presence.admit(self.router.admit.as_ref()) => match verdict {
-                Ok(()) => return Some((presence, router)),
+            verdict = admitted => match verdict {
+                Ok(may_learn_services) => {
+                    if !may_learn_services {
+                        self.services = Services::default();
+                    }
+                    return Some((presence, router));
+                }
                 Err(why) => link.close_with(link::REFUSED_CODE + why.code().number(), why.message()),
             },
             () = shutdown.begun() => link.close(CloseCode::Drained, "the server is shutting down"),
@@ -69,9 +89,9 @@ impl Served {
     }
 
     /// Serves an admitted client until the connection ends.
-    pub(super) fn accepted(
+    pub(super) fn accepted<L: Quic>(
         self,
-        link: impl Quic,
+        (link, first): (L, Option<FirstStream<L>>),
         (presence, router): (Presence, Router),
         drain: Drain,
     ) -> impl Future<Output = ()> {
@@ -97,18 +117,20 @@ impl Served {
                 Box::new(move || client.get().is_some_and(Connection::is_busy)),
             )
         }));
-        self.run(link, presence, router, direction, drain)
+        self.run((link, direction, first), presence, router, drain)
     }
 
     /// Offers the services to a server, and returns the connection for calls to that server.
     pub(super) fn dialled<L: Quic>(
         self,
-        link: L,
+        (link, credential): (L, Option<Box<Credential<L>>>),
         liveness: LivenessConfig,
-        sizes: SizeLimits,
-        has_login: bool,
+        terms: &Terms,
     ) -> Connection<L> {
         let (presence, router) = self.open(&link);
+        if let Some(peers) = &terms.peers {
+            peers.revocable(link.peer()).guard(presence.session.clone());
+        }
         let (stop, drain) = watch::channel(None);
         let router = router.with_shutdown(Shutdown(drain.clone()));
         let reverse = link.reversed(Some(self.limits.max_calls));
@@ -118,7 +140,14 @@ impl Served {
             stop,
             drained: Arc::clone(&drained),
         };
-        let connection = Connection::offering(link, liveness, offer, Arc::clone(&self.calls), stop);
+        let connection = Connection::offering(
+            link,
+            liveness,
+            offer,
+            Arc::clone(&self.calls),
+            stop,
+            credential,
+        );
         let to_server = connection.borrowed();
         presence
             .session
@@ -127,7 +156,7 @@ impl Served {
             .join(&to_server.lifecycle().destination);
         let mut channel =
             Outgoing::channel(to_server.clone(), presence.session.activity().cloned());
-        if has_login {
+        if terms.has_login {
             // The server may call at once, and the calls of its handler must not overtake the login.
             let after_login = from_fn(move |request: Request, next: Next| {
                 let to = to_server.clone();
@@ -138,29 +167,27 @@ impl Served {
             });
             channel = Channel::new(after_login.layer(channel));
         }
-        let to_server = self.router.reverse(channel.limits(sizes));
+        let to_server = self.router.reverse(channel.limits(terms.sizes));
         presence.begin()(Some(Box::new(|| to_server)));
         spawn(self.run(
-            reverse,
+            (reverse, Direction::Reverse(drained), None),
             presence,
             router,
-            Direction::Reverse(drained),
             drain,
         ));
         connection
     }
 
-    async fn run(
+    async fn run<L: Quic>(
         self,
-        link: impl Quic,
+        (link, direction, first): (L, Direction, Option<FirstStream<L>>),
         presence: Presence,
         router: Router,
-        direction: Direction,
         drain: Drain,
     ) {
         // The calls are dropped after the connection is closed, so that their streams are not reset before.
         let mut served = pin!(link::serve_in(
-            (link.clone(), direction),
+            (link.clone(), direction, first),
             Arc::new(router),
             self.services,
             self.limits,

@@ -56,6 +56,7 @@ const MIN_HEADER_BYTES: u64 = 1 + 8 + 1 + 16;
 
 /// QUIC connection of an iroh endpoint.
 #[derive(Clone, Debug)]
+#[allow(unnameable_types, reason = "programs name `IrohConnection`")]
 pub struct IrohLink {
     connection: Connection,
     /// Endpoint that dialled the connection. Its connections are lost when its last handle is dropped.

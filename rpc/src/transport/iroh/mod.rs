@@ -23,7 +23,7 @@ mod duplex;
 mod error;
 mod handle;
 mod link;
-mod network;
+pub(crate) mod network;
 mod outgoing;
 mod paths;
 mod peer;
@@ -33,32 +33,30 @@ mod quotas;
 mod relays;
 #[cfg(feature = "testing")]
 mod simulated;
+mod ticket;
 mod token;
 mod turns;
 
+pub(crate) use self::network::{NetworkConfig, Reach};
 pub use self::{
-    accept::{
-        AcceptConfig, IrohServer, PLACE_TIMEOUT, SHUTDOWN_GRACE, ServerHandle, UNKNOWN_PEER_TIME,
-    },
-    config::{
-        ACK_DELAY, ACK_PACKETS, ALPN, CONNECTION_WINDOW_BYTES, FAR_ALPN, FAR_STREAM_WINDOW_BYTES,
-        IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, bind,
-        transport_config,
-    },
+    accept::{AcceptConfig, IrohServer, SHUTDOWN_GRACE, ServerHandle},
+    config::{ALPN, FAR_ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
     congestion::Congestion,
     connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector},
-    link::IrohLink,
-    network::{NetworkConfig, Reach},
     peer::IrohPeer,
-    quotas::{MAX_CALLS, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
-    relays::{RELAY_TIMEOUT, parse_relay},
+    relays::parse_relay,
 };
-pub(crate) use self::{connect::Offer, error::explain_bind, handle::EndpointHandle};
-pub use crate::admission::MAX_UNKNOWN_CONNECTIONS;
-pub use crate::link::{Limits, LivenessConfig};
+pub(crate) use self::{
+    connect::Offer,
+    error::explain_bind,
+    handle::EndpointHandle,
+    ticket::{KeySource, replace_stored},
+};
+pub use crate::link::{client::LivenessConfig, server::Limits};
+pub(crate) use iroh::endpoint::Builder;
 pub use iroh::{
-    Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, address_lookup,
-    endpoint::{Builder, presets},
+    Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, TransportAddr, address_lookup,
+    endpoint::presets,
 };
 #[cfg(feature = "testing")]
 pub(crate) use simulated::{SimulatedConnector, SimulatedLink};

@@ -9,7 +9,7 @@ use iroh::{
     endpoint::{Builder, QuicTransportConfig, VarInt, presets},
 };
 use iroh_relay::tls::{CaTlsConfig, default_provider};
-use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use rustls_pki_types::CertificateDer;
 
 use super::{
     config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
@@ -17,6 +17,7 @@ use super::{
     token::{self, Tokens},
 };
 use crate::{
+    credentials,
     link::LivenessConfig,
     platform::Proxy,
     platform::{IS_BROWSER, LookupStream, system_roots, without_public_dns, without_sockets},
@@ -34,11 +35,12 @@ use crate::{
 /// # Examples
 /// ```no_run
 /// # async fn run(ticket: &str) -> blixard_rpc::Result<()> {
-/// use blixard_rpc::{NetworkConfig, connect};
+/// use blixard_rpc::{NetworkConfig, connect, transport::iroh::parse_relay};
 ///
+/// let relay = parse_relay("https://relay.example.org")?;
 /// let network = NetworkConfig::new()
 ///     .relay_ca(&std::fs::read("relay-ca.pem")?)?
-///     .relay_token(&std::fs::read_to_string("relay-token")?)?;
+///     .relay_token_for(&relay, &std::fs::read_to_string("relay-token")?)?;
 /// let channel = connect(ticket).network(network).await?;
 /// # Ok(())
 /// # }
@@ -49,10 +51,8 @@ pub struct NetworkConfig {
     pub(crate) liveness: Option<LivenessConfig>,
     roots: Vec<CertificateDer<'static>>,
     pub(super) tokens: Tokens,
-    /// Whether the relays come from a ticket, which anyone may have written.
-    is_from_ticket: bool,
     pub(crate) is_relay_only: bool,
-    has_no_public_dns: bool,
+    public_dns: Option<bool>,
     congestion: Congestion,
     /// Set with `congestion`. A pointer, so that the linker removes the algorithms that the default
     /// does not use.
@@ -67,28 +67,24 @@ impl NetworkConfig {
     }
 
     /// Sets how peers are found. By default, a server uses no relay, and a client those of its target.
-    ///
-    /// These relays receive the [token](Self::relay_token). For those of a ticket, use [`reach_of`](Self::reach_of).
     #[must_use]
     pub fn reach(mut self, mut reach: Reach) -> Self {
-        if let Reach::Relays(relays) = &mut reach {
-            relays.iter_mut().for_each(|it| self.tokens.take_from(it));
+        if let Reach::Relays(relays) | Reach::OfTicket(relays) = &mut reach {
+            for relay in relays {
+                self.tokens.take_from(relay);
+            }
         }
-        (self.reach, self.is_from_ticket) = (Some(reach), false);
+        self.reach = Some(reach);
         self
     }
 
-    /// Uses the relays in the ticket of `peer`, as [`connect`](crate::connect) does by default.
+    /// Uses the relays in the ticket of `peer`, as [`connect`](crate::connect) does by default. These relays receive no token, unless
+    /// [`relay_token_for`](Self::relay_token_for) names them.
+    ///
+    /// One public relay of n0 stands for all of them, because a server may choose another one after a restart.
     #[must_use]
     pub fn reach_of(self, peer: &EndpointAddr) -> Self {
-        self.reach_of_tickets(Reach::of(peer))
-    }
-
-    pub(crate) fn reach_of_tickets(self, reach: Reach) -> Self {
-        Self {
-            is_from_ticket: true,
-            ..self.reach(reach)
-        }
+        self.reach(Reach::of_all([peer]))
     }
 
     /// Sends everything through relays, and opens no UDP socket. Use it where UDP is throttled or forbidden.
@@ -98,10 +94,11 @@ impl NetworkConfig {
         self
     }
 
-    /// Sets whether iroh asks Cloudflare, Google and Quad9 if the name servers of the system fail. The default is `true`.
+    /// Sets whether iroh asks Cloudflare, Google and Quad9 if the name servers of the system fail. The default is `false`, and
+    /// `true` with [`Reach::Internet`].
     #[must_use]
     pub const fn public_dns(mut self, is_allowed: bool) -> Self {
-        self.has_no_public_dns = !is_allowed;
+        self.public_dns = Some(is_allowed);
         self
     }
 
@@ -110,30 +107,23 @@ impl NetworkConfig {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if the text has no certificate, or a damaged one.
     pub fn relay_ca(mut self, pem: &[u8]) -> Result<Self> {
-        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-        let is_valid = |root: &CertificateDer<'static>| {
+        const WHAT: &str = "the authority of the relays";
+        for root in credentials::certificates(WHAT, pem)? {
             let alone = CaTlsConfig::custom_roots([root.clone()]);
-            alone.server_cert_verifier(default_provider()).is_ok()
-        };
-        match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-            Ok(roots) if roots.is_empty() => Err(Status::invalid_argument(
-                "the authority of the relays has no line -----BEGIN CERTIFICATE-----",
-            )),
-            Ok(roots) if roots.iter().all(is_valid) => {
-                self.roots.extend(roots);
-                Ok(self)
+            if alone.server_cert_verifier(default_provider()).is_err() {
+                return Err(credentials::invalid(
+                    WHAT,
+                    "a certificate is damaged; copy it again",
+                ));
             }
-            _ => Err(Status::invalid_argument(
-                "the certificate of the relays' authority is damaged; copy it again",
-            )),
+            self.roots.push(root);
         }
+        Ok(self)
     }
 
-    /// Sets the token that admits this peer to its relays. Surrounding white space is ignored.
+    /// Sets the token that admits this peer to the relays of [`Reach::Relays`]. Surrounding white space is ignored.
     ///
-    /// Only the relays of [`reach`](Self::reach) receive it. A client without that setting sends it to the relays
-    /// in its ticket, except for the public ones and for remote ones without TLS. If others write the tickets, use
-    /// [`relay_token_for`](Self::relay_token_for).
+    /// A client that takes its relays from a ticket needs [`relay_token_for`](Self::relay_token_for) instead.
     ///
     /// # Errors
     /// Returns `INVALID_ARGUMENT` if the token is empty, or not one line of printable ASCII.
@@ -142,7 +132,7 @@ impl NetworkConfig {
         Ok(self)
     }
 
-    /// Sets a token that only this relay receives, also without TLS.
+    /// Sets a token that only this relay receives, whether the [`reach`](Self::reach) or a ticket names the relay.
     ///
     /// # Errors
     /// See [`relay_token`](Self::relay_token).
@@ -173,11 +163,11 @@ impl NetworkConfig {
         self.liveness.map(|it| it.timeout)
     }
 
-    /// Returns the relays of [`Reach::Relays`].
+    /// Returns the relays of [`Reach::Relays`], or those of the ticket.
     #[must_use]
     pub fn relays(&self) -> &[RelayUrl] {
         match &self.reach {
-            Some(Reach::Relays(relays)) => relays,
+            Some(Reach::Relays(relays) | Reach::OfTicket(relays)) => relays,
             _ => &[],
         }
     }
@@ -196,7 +186,7 @@ impl NetworkConfig {
         };
         let mut builder =
             builder.transport_config(self.transport(Distance::Near, self.keep_alive()));
-        if self.has_no_public_dns {
+        if !self.uses_public_dns() {
             builder = without_public_dns(builder);
         }
         if self.is_relay_only {
@@ -233,6 +223,16 @@ impl NetworkConfig {
         relays.fold(endpoint.addr(), EndpointAddr::with_relay_url)
     }
 
+    fn uses_public_dns(&self) -> bool {
+        self.public_dns
+            .unwrap_or(matches!(self.reach, Some(Reach::Internet)))
+    }
+
+    /// Returns whether the relays come from a ticket, which anyone may have written.
+    const fn is_from_ticket(&self) -> bool {
+        matches!(self.reach, Some(Reach::OfTicket(_)))
+    }
+
     pub(crate) fn relay_map(&self) -> RelayMap {
         if self.reach == Some(Reach::Internet) {
             return RelayMode::Default.relay_map();
@@ -241,7 +241,7 @@ impl NetworkConfig {
             .iter()
             .map(|url| {
                 let mut relay = RelayConfig::from(url.clone());
-                relay.auth_token = self.tokens.of(url, !self.is_from_ticket).cloned();
+                relay.auth_token = self.tokens.of(url, !self.is_from_ticket()).cloned();
                 relay
             })
             .collect()
@@ -259,10 +259,20 @@ impl NetworkConfig {
     /// Checks that an endpoint with these settings has a way to its peers.
     ///
     /// # Errors
-    /// Returns `INVALID_ARGUMENT` if [`relay_only`](Self::relay_only) is set without a relay.
+    /// Returns `INVALID_ARGUMENT` if [`relay_only`](Self::relay_only) is set without a relay, or if a
+    /// [`relay_token`](Self::relay_token) is set, and only a ticket names the relays.
     pub fn check(&self) -> Result<()> {
         if self.is_relay_only && self.relay_map().is_empty() {
             return Err(Status::invalid_argument(NO_RELAY));
+        }
+        if self.is_from_ticket()
+            && self.tokens.names_no_relay()
+            && !self.relays().iter().all(is_public)
+        {
+            return Err(Status::invalid_argument(
+                "a token is sent only to a relay that you name, because a ticket can name any relay; \
+                 write `NetworkConfig::relay_token_for(&url, token)`, or add --relay-token-for URL",
+            ));
         }
         Ok(())
     }
@@ -338,22 +348,32 @@ pub enum Reach {
     /// Peers also use these relays, and reach each other by key alone if they share them. iroh
     /// replaces the path of each URL with `/relay`.
     Relays(Vec<RelayUrl>),
+    /// The result of [`NetworkConfig::reach_of`]: relays that the user has not named.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    OfTicket(Vec<RelayUrl>),
 }
 
 impl Reach {
-    /// Returns what a client needs to reach `peer`. Prefer [`NetworkConfig::reach_of`], because [`NetworkConfig::reach`] sends the
-    /// relay token even to a ticket's remote relays without TLS.
-    #[must_use]
-    pub fn of(peer: &EndpointAddr) -> Self {
-        let relays: Vec<RelayUrl> = peer.relay_urls().cloned().collect();
-        let public = RelayMode::Default.relay_map();
-        // A server may choose another public relay after a restart. The lookup then finds it.
-        if peer.is_empty() || relays.iter().any(|relay| public.contains(relay)) {
-            Self::Internet
-        } else if relays.is_empty() {
+    /// Returns the reach of a client that uses only the addresses and the relays in the tickets of `peers`.
+    pub(crate) fn of_all<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Self {
+        let mut relays = Vec::new();
+        for relay in peers.into_iter().flat_map(EndpointAddr::relay_urls) {
+            let meant = if is_public(relay) {
+                RelayMode::Default.relay_map().urls()
+            } else {
+                vec![relay.clone()]
+            };
+            for relay in meant {
+                if let Err(place) = relays.binary_search(&relay) {
+                    relays.insert(place, relay);
+                }
+            }
+        }
+        if relays.is_empty() {
             Self::Direct
         } else {
-            Self::Relays(relays)
+            Self::OfTicket(relays)
         }
     }
 
@@ -362,6 +382,10 @@ impl Reach {
     pub fn endpoint(&self) -> Builder {
         NetworkConfig::new().reach(self.clone()).endpoint()
     }
+}
+
+fn is_public(relay: &RelayUrl) -> bool {
+    RelayMode::Default.relay_map().contains(relay)
 }
 
 /// Looks for every peer at the own relays.
@@ -406,17 +430,17 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_gets_no_token_sent_in_the_clear_or_to_another_relay() {
+    fn the_relay_of_a_ticket_gets_only_a_token_that_is_bound_to_it() {
         let url = |text: &str| text.parse::<RelayUrl>().unwrap();
         let unbound = NetworkConfig::new().relay_token("secret").unwrap();
         let bound = NetworkConfig::new()
             .relay_token_for(&url("http://own.example"), "secret")
             .unwrap();
         for (relay, expected) in [
-            ("https://other.example", [true, false]),
+            ("https://other.example", [false, false]),
             ("http://other.example", [false, false]),
             ("ws://other.example", [false, false]),
-            ("http://[::1]:3340", [true, false]),
+            ("http://[::1]:3340", [false, false]),
             ("http://localhost.example", [false, false]),
             ("http://OWN.example.:80/relay", [false, true]),
             ("http://own.example:81", [false, false]),
@@ -432,6 +456,8 @@ mod tests {
                     .is_some()
             };
             assert_eq!([&unbound, &bound].map(is_sent), expected, "{relay}");
+            let refusal = unbound.clone().reach_of(&peer).check().unwrap_err();
+            assert!(refusal.message().contains("relay_token_for"));
         }
     }
 
@@ -481,14 +507,29 @@ mod tests {
         let key = EndpointAddr::new(SecretKey::generate().public());
         let direct = key.clone().with_ip_addr((Ipv4Addr::LOCALHOST, 1).into());
         let own: RelayUrl = "https://relay.example".parse().unwrap();
-        let public = RelayMode::Default.relay_map().urls::<Vec<_>>().remove(0);
+        let public: Vec<_> = RelayMode::Default.relay_map().urls();
+        let at_public = direct.clone().with_relay_url(public[0].clone());
         for (peer, reach) in [
-            (key, Reach::Internet),
+            (key, Reach::Direct),
             (direct.clone(), Reach::Direct),
-            (direct.clone().with_relay_url(public), Reach::Internet),
-            (direct.with_relay_url(own.clone()), Reach::Relays(vec![own])),
+            (at_public, Reach::OfTicket(public)),
+            (
+                direct.with_relay_url(own.clone()),
+                Reach::OfTicket(vec![own]),
+            ),
         ] {
-            assert_eq!(Reach::of(&peer), reach);
+            assert_eq!(Reach::of_all([&peer]), reach);
+            assert!(!NetworkConfig::new().reach(reach).uses_public_dns());
+        }
+    }
+
+    #[test]
+    fn public_resolvers_are_asked_only_on_request() {
+        let own = Reach::Relays(vec!["https://relay.example".parse().unwrap()]);
+        for (reach, default) in [(own, false), (Reach::Internet, true)] {
+            let network = NetworkConfig::new().reach(reach);
+            assert_eq!(network.uses_public_dns(), default);
+            assert_eq!(network.public_dns(!default).uses_public_dns(), !default);
         }
     }
 }

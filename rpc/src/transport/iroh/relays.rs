@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Maximum time for which a starting server waits for a relay.
-pub const RELAY_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const RELAY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Parses the URL of a relay. The path `/relay` is removed, because iroh adds it.
 ///
@@ -290,8 +290,8 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
             ),
         },
         _ if is_denial(error) && has_token => "refuses the token, or admits only certain keys".to_owned(),
-        _ if is_denial(error) => "admits only certain keys, or needs a token; set it with --relay-token-file, \
-              `relay_token_file`, `NetworkConfig::relay_token`, or the file `relay-token` in the folder of a cluster"
+        _ if is_denial(error) => "admits only certain keys, or needs a token; set it with --relay-token-file and --relay-token-for, \
+              `relay_token_file`, `NetworkConfig::relay_token_for`, or the file `relay-token` in the folder of a cluster"
             .to_owned(),
         (ConnectError::Websocket { .. }, _) if IS_BROWSER => {
             "cannot be reached; the console of the browser shows the cause".to_owned()
@@ -305,7 +305,7 @@ fn explain(error: &ConnectError, proxy: Option<&Proxy>, has_token: bool) -> Stri
 
 const NO_ANSWER: &str = "does not answer; check that it runs, and that this machine may reach it";
 
-const WITHHELD: &str = "needs a token, which is bound to other relays or would be sent without TLS; if you trust this \
+const WITHHELD: &str = "needs a token, which is bound to other relays; if you trust this \
     relay, name it with --relay-token-for or `NetworkConfig::relay_token_for`";
 
 /// `PROBES_TIMEOUT` of iroh.  Its probe can take longer than a check.

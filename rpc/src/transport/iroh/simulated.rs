@@ -23,6 +23,7 @@ use super::{
         STREAM_WINDOW_BYTES,
     },
     connect::{CONNECT_TIMEOUT, OUTAGE_TIMEOUT, Offer},
+    network::NetworkConfig,
     peer::IrohPeer,
     quic::{Quic, explain_end},
 };
@@ -73,16 +74,16 @@ impl Connect for SimulatedConnector {
         link.socket()
             .set_timeout(self.liveness.timeout.max(ROAMING_TIMEOUT));
         let link = link.kept_alive(self.liveness.keep_alive());
+        let credential = crate::link::Credential::new(&link, peer.secret).await;
         let connection = {
             let _entered = self.process.enter();
             let Some(offer) = &self.offer else {
-                return Ok(Connection::new(link, self.liveness));
+                return Ok(Connection::presenting(link, self.liveness, credential));
             };
             offer.server.offered_to(&link.peer()).dialled(
-                link,
+                (link, credential),
                 self.liveness,
-                offer.sizes,
-                offer.has_login,
+                &offer.terms,
             )
         };
         connection.hello().await.map(|()| connection)
@@ -102,6 +103,22 @@ impl Connect for SimulatedConnector {
 }
 
 impl SimulatedConnector {
+    pub(crate) fn new(
+        process: Arc<Process>,
+        key: EndpointId,
+        network: Option<&NetworkConfig>,
+    ) -> Self {
+        let liveness = network
+            .and_then(|network| network.liveness)
+            .unwrap_or_default();
+        Self {
+            process,
+            key,
+            liveness,
+            offer: None,
+        }
+    }
+
     async fn open(&self, peer: &IrohPeer) -> Result<SimulatedLink, String> {
         let (began, keys) = (
             Instant::now(),

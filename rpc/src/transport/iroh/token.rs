@@ -1,6 +1,6 @@
 //! [`Tokens`]: decides which relay receives which token.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
 
 use iroh::{EndpointAddr, RelayUrl, TransportAddr};
 
@@ -27,21 +27,17 @@ impl Tokens {
         }
     }
 
-    /// Returns the token for a relay that is configured, or that only a ticket names.
+    /// Returns the token for a relay that the user has configured, or that only a ticket names.
     pub(super) fn of(&self, relay: &RelayUrl, is_configured: bool) -> Option<&String> {
-        let host = relay
-            .host_str()
-            .unwrap_or_default()
-            .trim_matches(['[', ']', '.']);
-        let is_local = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
-        let is_safe = is_configured || is_local || relay.scheme() == "https";
-        let [bound, in_url] = [&self.bound, &self.in_urls].map(|it| it.get(&origin(relay)));
-        let unbound = self.unbound.as_ref().filter(|_| is_safe);
-        // The token in an old ticket may have been replaced.
+        let [bound, in_url] = [&self.bound, &self.in_urls].map(|tokens| tokens.get(&origin(relay)));
         bound
-            .or_else(|| in_url.filter(|_| is_configured))
-            .or(unbound)
             .or(in_url)
+            .or_else(|| self.unbound.as_ref().filter(|_| is_configured))
+    }
+
+    /// Returns whether there is a token, and no relay is named for any token.
+    pub(super) fn names_no_relay(&self) -> bool {
+        self.unbound.is_some() && self.bound.is_empty()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -103,15 +99,11 @@ mod tests {
 
     #[test]
     fn a_new_token_replaces_that_of_an_old_ticket() {
-        let mut tokens = Tokens {
-            unbound: Some("new".to_owned()),
-            ..Tokens::default()
-        };
+        let mut tokens = Tokens::default();
         let mut relay = "https://relay.example?token=old".parse().unwrap();
         tokens.take_from(&mut relay);
-        assert_eq!(
-            [false, true].map(|it| tokens.of(&relay, it).unwrap()),
-            ["new", "old"]
-        );
+        assert_eq!(tokens.of(&relay, false).unwrap(), "old");
+        tokens.bind(&relay, "new".to_owned());
+        assert_eq!(tokens.of(&relay, false).unwrap(), "new");
     }
 }

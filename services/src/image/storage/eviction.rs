@@ -55,12 +55,12 @@ pub(crate) fn evict(cached: &[Cached], room: Room, bytes: u64, on_disk: u64) -> 
     Err(Status::resource_exhausted(
         if taken.saturating_add(bytes) > room.limit_bytes {
             format!(
-                "the image has {bytes} bytes, but the cache has a limit of {}, of which {taken} are taken by {stay} images that are in use or being transferred: raise its limit, or remove images",
+                "the image has {bytes} bytes, but the cache has a limit of {}, of which {taken} are taken by {stay} images that are in use, being transferred, or the only verified copies: raise its limit, or remove images",
                 room.limit_bytes
             )
         } else {
             format!(
-                "the disk is full: the image needs {missing} more bytes, but at most {free} can be freed; make room, nothing was changed"
+                "the disk is full: the image needs {missing} more bytes, but at most {free} can be freed; make room, for example with `blixard trash purge`, nothing was changed"
             )
         },
     ))

@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) deleting: Option<Word>,
     /// Time of the last request for each file.
     pub(super) requested: BTreeMap<Word, Instant>,
+    /// Time at which this node has last vouched for each content.
+    pub(super) promised: BTreeMap<Word, Instant>,
     /// Number of reads of files for sharing that have started.
     pub(super) readings: usize,
     /// Number of these reads that have ended.
@@ -56,6 +58,14 @@ impl InUse {
         let state = self.state();
         let requested = state.requested.get(hash);
         requested.is_some_and(|at| at.elapsed() < STAYS_FOR)
+    }
+
+    /// Returns whether another node may rely on this copy, because this node has just vouched for it.
+    pub(super) fn is_promised(&self, hash: &Word) -> bool {
+        self.state()
+            .promised
+            .get(hash)
+            .is_some_and(|at| at.elapsed() < STAYS_FOR)
     }
 
     /// Returns whether the image is being fetched.

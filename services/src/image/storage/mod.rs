@@ -5,24 +5,27 @@
 //!   when the node starts again after a crash.
 //! - Content is recorded as incomplete before its first piece arrives, and as complete after it is synced. After a crash, the pieces on
 //!   disk are found by verifying their hashes.
-//! - A shared file stays in place and is identified by its inode, length and times. A file that has changed is neither transferred nor
-//!   used. If it changes during a transfer, its hashes fail on the sending and on the receiving node. When the node starts, files that were
-//!   restored or moved are read again, and accepted if they have the recorded content.
-//! - The space for a whole image is reserved before its first piece arrives. Images that a machine uses or that are being transferred are
-//!   not evicted.
+//! - The store has its own copy of each shared file, and compares a content with its hash before a machine uses it. A file that an
+//!   earlier release has shared in place is copied in the background, and is used while its inode, length and times are unchanged.
+//! - The space for a whole image is reserved before its first piece arrives. Images that a machine uses or that are being transferred are not evicted, and neither is a copy that no other node has verified.
 
 mod deletion;
 mod eviction;
 mod import;
 mod in_use;
-mod recheck;
+
 mod records;
 mod room;
+mod set_aside;
 mod stamp;
 mod store;
+mod upkeep;
+mod verdict;
+mod verify;
 
 pub use in_use::STAYS_FOR;
-pub use records::MAX_IMAGES;
 pub(super) use records::{Blob, Here, Known, Name, Shared};
+pub(super) use room::Spare;
+pub(super) use set_aside::{label_of, name_in};
 pub(super) use stamp::Stamp;
 pub(super) use store::{ImageStore, blocking, now};

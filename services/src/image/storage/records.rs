@@ -23,7 +23,7 @@ use crate::image::{
 };
 
 /// Maximum number of image names on a node.
-pub const MAX_IMAGES: usize = 10_000;
+pub(crate) const MAX_IMAGES: usize = 10_000;
 
 /// Name of an image and the hash that it refers to. Encoded as protobuf on disk, so that newer daemons can read older
 /// records.
@@ -36,6 +36,8 @@ pub(crate) struct Name {
     pub(crate) created_at: SystemTime,
     /// Whether the image is shared from a file.
     pub(crate) shared: bool,
+    /// The file from which the image was shared last.
+    pub(crate) source: Option<Shared>,
 }
 
 impl Name {
@@ -68,9 +70,16 @@ impl Name {
 pub(crate) struct Blob {
     pub(crate) size_bytes: u64,
     pub(crate) here: Here,
-    /// Shared files with this content. Several copies of a file have the same content.
+    /// Files that an earlier release has shared in place. Empty once the store has its own copy.
     pub(crate) files: Vec<Shared>,
     pub(crate) used_at: SystemTime,
+}
+
+impl Blob {
+    /// Returns whether the store has had a complete copy of its own.
+    pub(crate) fn is_owned(&self) -> bool {
+        self.here == Here::All && self.files.is_empty()
+    }
 }
 
 /// Availability of content on this node.
@@ -118,6 +127,14 @@ impl Known {
         let next = latest.and_then(|latest| latest.checked_add(Duration::from_nanos(1)));
         let now = SystemTime::now();
         next.map_or(now, |next| next.max(now))
+    }
+
+    /// Checks that a name is free, or refers to this content already.
+    pub(crate) fn check_name(&self, name: &str, hash: &Word, format: ImageFormat) -> Result<()> {
+        self.names.get(name).map_or_else(
+            || self.check_places(),
+            |it| it.check(name, Some(hash), format),
+        )
     }
 
     /// Checks that the limit of names is not reached.

@@ -1,8 +1,11 @@
-//! Disk space for fetched images, and for the hash trees of shared files.
+//! Disk space for fetched images, and for the copies of shared files.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::Result;
 
 use super::{
     deletion::DeletionLock,
@@ -10,8 +13,11 @@ use super::{
     records::{Here, Known},
     store::{ImageStore, blocking},
 };
-use crate::disk_space::free_bytes;
+use crate::disk_space::{check_room, free_bytes};
 use crate::image::validate::{Word, hex};
+
+/// Images of which another node has a verified copy, with the time until which that is certain.
+pub(crate) type Spare = BTreeMap<Word, Instant>;
 
 impl ImageStore {
     /// Returns the fetched images with their disk space. Accesses files.
@@ -20,7 +26,17 @@ impl ImageStore {
         let users = (self.0.config.users)();
         let used: Option<BTreeSet<String>> =
             users.map(|users| users.into_iter().map(|(hash, _)| hash).collect());
-        let fetched = known.blobs.iter().filter(|(_, blob)| blob.files.is_empty());
+        let shared = BTreeSet::from_iter(
+            known
+                .names
+                .values()
+                .filter(|it| it.shared)
+                .map(|it| it.hash()),
+        );
+        let fetched = known
+            .blobs
+            .iter()
+            .filter(|(hash, blob)| blob.files.is_empty() && !shared.contains(*hash));
         let cached = fetched.filter_map(|(hash, blob)| {
             let bytes = match blob.here {
                 Here::All => blob.size_bytes,
@@ -29,19 +45,55 @@ impl ImageStore {
                 _ => return None,
             };
             let is_used = used.as_ref().is_none_or(|used| used.contains(&hex(hash)));
-            let is_shared = known.names_of(hash).any(|(_, name)| name.shared);
+
             Some(Cached {
                 hash: *hash,
                 bytes,
                 used_at: blob.used_at,
                 stays: is_used
                     || self.0.in_use.was_requested(hash)
-                    || is_shared
+                    || self.0.in_use.is_promised(hash)
                     || self.is_held(hash)
                     || self.0.gate.is_followed(hash),
             })
         });
         Ok(cached.collect())
+    }
+
+    /// Chooses the images to evict for one of this size. A complete image needs the consent of `may_go`. Accesses files.
+    pub(crate) fn plan_room(
+        &self,
+        hash: Word,
+        size_bytes: u64,
+        may_go: impl Fn(&Word) -> bool,
+    ) -> Result<Vec<Word>> {
+        let known = self.0.records.known();
+        let mut cached = self.cached()?;
+        cached.retain(|it| it.hash != hash);
+        for it in &mut cached {
+            it.stays |= known
+                .blobs
+                .get(&it.hash)
+                .is_none_or(|blob| blob.here == Here::All)
+                && !may_go(&it.hash);
+        }
+        // The remaining data of running transfers is not on disk yet, but needs space as well.
+        let coming = known.blobs.iter().filter(|(of, blob)| {
+            **of != hash && blob.here == Here::Some && self.0.in_use.is_held(of)
+        });
+        let coming: u64 = coming
+            .map(|(of, blob)| blob.size_bytes.saturating_sub(self.on_disk(of)))
+            .sum();
+        let config = &self.0.config;
+        let free = free_bytes(&config.folder)?;
+        let room = Room {
+            limit_bytes: config.max_cached_bytes,
+            free_bytes: free
+                .saturating_sub(config.keep_free_bytes)
+                .saturating_sub(coming),
+        };
+        let needed = size_bytes.saturating_add(outboard_bytes(size_bytes));
+        evict(&cached, room, needed, self.on_disk(&hash))
     }
 
     /// Makes room for an image of this size. Evicted images are deleted when the method returns.
@@ -54,31 +106,11 @@ impl ImageStore {
         deletion_lock: &DeletionLock,
         hash: Word,
         size_bytes: u64,
+        spare: Spare,
     ) -> Result<()> {
         let storage = self.clone();
-        let going = blocking(move || {
-            let mut cached = storage.cached()?;
-            cached.retain(|it| it.hash != hash);
-            let known = storage.0.records.known();
-            // The remaining data of running transfers is not on disk yet, but needs space as well.
-            let coming = known.blobs.iter().filter(|(of, blob)| {
-                **of != hash && blob.here == Here::Some && storage.0.in_use.is_held(of)
-            });
-            let coming: u64 = coming
-                .map(|(of, blob)| blob.size_bytes.saturating_sub(storage.on_disk(of)))
-                .sum();
-            let config = &storage.0.config;
-            let free = free_bytes(&config.folder)?;
-            let room = Room {
-                limit_bytes: config.max_cached_bytes,
-                free_bytes: free
-                    .saturating_sub(config.keep_free_bytes)
-                    .saturating_sub(coming),
-            };
-            let needed = size_bytes.saturating_add(outboard_bytes(size_bytes));
-            evict(&cached, room, needed, storage.on_disk(&hash))
-        });
-        let going = going.await??;
+        let may_go = move |it: &Word| spare.get(it).is_some_and(|until| Instant::now() < *until);
+        let going = blocking(move || storage.plan_room(hash, size_bytes, may_go)).await??;
         if going.is_empty() {
             return Ok(());
         }
@@ -101,17 +133,18 @@ impl ImageStore {
         self.collect(deletion_lock).await
     }
 
-    /// Checks whether the disk has enough space for the hash tree of a shared file of this size.
-    pub(crate) fn check_room_beside(&self, size_bytes: u64) -> Result<()> {
-        let config = &self.0.config;
-        let needed = outboard_bytes(size_bytes);
-        let free = free_bytes(&config.folder)?.saturating_sub(config.keep_free_bytes);
-        if needed > free {
-            return Err(Status::resource_exhausted(format!(
-                "the disk is full: the hash tree of the image needs {needed} bytes, but only {free} are free; make room, nothing was changed"
-            )));
-        }
-        Ok(())
+    /// Checks whether the disk has enough space for the copy of a file of this size.
+    pub(super) fn check_room_for_copy(&self, size_bytes: u64) -> Result<()> {
+        let (config, needed) = (
+            &self.0.config,
+            size_bytes.saturating_add(outboard_bytes(size_bytes)),
+        );
+        check_room(
+            &config.folder,
+            "the copy of the image",
+            needed,
+            config.keep_free_bytes,
+        )
     }
 }
 

@@ -1,12 +1,12 @@
 //! [`ImageStore`]: the images that are stored on this node, with their records and their content.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt, fs, io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::SystemTime,
@@ -21,14 +21,15 @@ use iroh_blobs::{
     },
 };
 use tokio::{
-    sync::{Mutex as AsyncMutex, mpsc, oneshot, watch},
+    sync::{Mutex as AsyncMutex, mpsc, oneshot},
     task::AbortHandle,
 };
 
 use super::{
     in_use::{InUse, collector},
-    records::{Blob, Here, Known, Name, Records, Shared},
+    records::{Blob, Here, Name, Records, Shared},
     stamp::Stamp,
+    verdict::Verdicts,
 };
 use crate::image::{
     config::ImageConfig,
@@ -56,10 +57,14 @@ pub(crate) struct Inner {
     pub(crate) in_use: InUse,
     /// Files that are read completely.
     pub(crate) reads: Places,
-    /// Images whose shared files have to be read again, because they were restored or moved.
-    pub(crate) unchecked: watch::Sender<BTreeSet<Word>>,
-    /// Task that reads these files.
-    rechecking: OnceLock<AbortHandle>,
+    pub(super) verdicts: Mutex<Verdicts>,
+    /// One of these is locked while a content is verified. Its hash chooses which.
+    pub(super) verifying: [AsyncMutex<()>; 16],
+    /// Locked while an image is mended. Contains the files that were found to have other content.
+    pub(super) mending: AsyncMutex<Vec<(Word, Stamp)>>,
+    /// Reasons why images could not be mended.
+    pub(super) obstacles: Mutex<BTreeMap<Word, Status>>,
+    upkeep: OnceLock<AbortHandle>,
     /// Locked while content is deleted, and while a task decides whether content is available or being fetched.
     /// Without the lock, such a task could use content that is just being deleted. The lock is deliberately held
     /// across await points.
@@ -122,18 +127,21 @@ impl ImageStore {
             gate,
             in_use,
             reads: Places::new(MAX_READS),
-            unchecked: watch::Sender::default(),
-            rechecking: OnceLock::new(),
+            verdicts: Mutex::default(),
+            verifying: Default::default(),
+            mending: AsyncMutex::default(),
+            obstacles: Mutex::default(),
+            upkeep: OnceLock::new(),
             removing: Arc::default(),
             collect,
             closed,
         }));
-        storage.mark_missing().await?;
+
         let deletion_lock = storage.lock_deletion().await;
         storage.collect(&deletion_lock).await?;
         drop(deletion_lock);
-        let rechecking = tokio::spawn(storage.clone().recheck());
-        let _ = storage.0.rechecking.set(rechecking.abort_handle());
+        let upkeep = tokio::spawn(storage.clone().keep_up());
+        let _ = storage.0.upkeep.set(upkeep.abort_handle());
         Ok(storage)
     }
 
@@ -196,7 +204,12 @@ impl ImageStore {
             )));
         }
         if blob.files.is_empty() {
-            return Ok(self.data_path(hash));
+            return match self.is_damaged(hash, blob) {
+                false => Ok(self.data_path(hash)),
+                true => Err(Status::data_loss(format!(
+                    "the image {text} is damaged or gone on this node: get it or share it again"
+                ))),
+            };
         }
         let (_, path) = self.intact(&blob.files).ok_or_else(|| {
             Status::failed_precondition(format!(
@@ -206,11 +219,12 @@ impl ImageStore {
         Ok(path)
     }
 
-    /// Like [`file`](Self::file), but also protects the image for a while, so that the caller can start to use it.
+    /// Like [`file`](Self::file), but verifies the image first. Also protects it for a while, so that the caller can start to use it.
     pub(crate) async fn request(&self, hash: Word) -> Result<PathBuf> {
         if !self.is_ready(hash).await? {
-            self.checked(&hash).await?;
+            self.mend(hash).await;
         }
+        self.verify(hash).await?;
         let deletion_lock = self.lock_deletion().await;
         let storage = self.clone();
         let file = blocking(move || storage.file(&hash)).await??;
@@ -220,9 +234,12 @@ impl ImageStore {
     }
 
     /// Returns whether content is available. Accesses files.
-    pub(crate) fn state_of(&self, blob: &Blob) -> ImageState {
+    pub(crate) fn state_of(&self, hash: &Word, blob: &Blob) -> ImageState {
         match blob.here {
-            Here::All if blob.files.is_empty() || self.intact(&blob.files).is_some() => {
+            Here::All
+                if blob.files.is_empty() && !self.is_damaged(hash, blob)
+                    || self.intact(&blob.files).is_some() =>
+            {
                 ImageState::Ready
             }
             Here::All => ImageState::Changed,
@@ -255,7 +272,7 @@ impl ImageStore {
         blocking(move || {
             let known = storage.0.records.known();
             let blob = known.blobs.get(&hash);
-            blob.is_some_and(|blob| storage.state_of(blob) == ImageState::Ready)
+            blob.is_some_and(|blob| storage.state_of(&hash, blob) == ImageState::Ready)
         })
         .await
     }
@@ -269,7 +286,7 @@ impl ImageStore {
         used: &BTreeMap<String, Vec<String>>,
     ) -> Image {
         let hash = record.hash();
-        let state = blob.map_or(ImageState::Evicted, |blob| self.state_of(blob));
+        let state = blob.map_or(ImageState::Evicted, |blob| self.state_of(&hash, blob));
         let size_bytes = blob.map_or(0, |blob| blob.size_bytes);
         let files = blob.map_or(&[][..], |blob| &blob.files);
         let intact = self.intact(files).map(|(shared, _)| shared);
@@ -286,6 +303,7 @@ impl ImageStore {
             },
             file: intact
                 .or_else(|| files.first())
+                .or(record.source.as_ref())
                 .map_or_else(String::new, |shared| shared.file.clone()),
             readers: record.readers.clone(),
             used_by: used.get(&hex(&hash)).cloned().unwrap_or_default(),
@@ -318,60 +336,22 @@ impl ImageStore {
         })
     }
 
+    /// Ends the work in the background, which keeps the store open.
+    pub(crate) fn end_upkeep(&self) {
+        if let Some(upkeep) = self.0.upkeep.get() {
+            upkeep.abort();
+        }
+    }
+
     /// Closes the store and the records. The folder can then be opened again.
     pub(crate) async fn close(&self) {
-        if let Some(rechecking) = self.0.rechecking.get() {
-            rechecking.abort();
-        }
+        self.end_upkeep();
         let shut = self.0.store.shutdown().await;
         if let Err(error) = &shut {
             tracing::warn!(error = %OneLine(&error), "the store of images was not closed cleanly");
         }
         self.0.closed.store(shut.is_ok(), Ordering::SeqCst);
         self.0.records.close().await;
-    }
-
-    /// Marks recorded content as missing if it is not in the store, for example after a system crash or a manual
-    /// deletion. It can then be fetched again. Shared files are read again instead.
-    async fn mark_missing(&self) -> Result<()> {
-        let known = self.0.records.known();
-        let (mut lost, mut unread) = (Vec::new(), BTreeSet::new());
-        for (hash, blob) in &known.blobs {
-            if blob.here != Here::All {
-                continue;
-            }
-            let is_here = self.0.store.has(Hash::from_bytes(*hash)).await;
-            let is_here = is_here.map_err(|error| {
-                Status::unavailable(format!("the contents of images cannot be read: {error}"))
-            })?;
-            if !blob.files.is_empty() {
-                if !is_here {
-                    unread.insert(*hash);
-                }
-                continue;
-            }
-            let has_file =
-                fs::metadata(self.data_path(hash)).is_ok_and(|it| it.len() == blob.size_bytes);
-            if !is_here || !has_file {
-                tracing::warn!(hash = hex(hash), "the content of an image is missing");
-                lost.push(*hash);
-            }
-        }
-        let storage = self.clone();
-        let unchecked = blocking(move || storage.unchecked(&unread)).await?;
-        self.0.unchecked.send_replace(unchecked);
-        if lost.is_empty() {
-            return Ok(());
-        }
-        let edit = move |known: &mut Known| {
-            for hash in &lost {
-                if let Some(blob) = known.blobs.get_mut(hash) {
-                    blob.here = Here::Nothing;
-                }
-            }
-            Ok(())
-        };
-        self.0.records.change(edit).await
     }
 
     /// Returns the path for the content of a fetched image.

@@ -34,7 +34,7 @@ use crate::image::{
 };
 
 /// Time after which a transfer fails if no node sends any data.
-pub const PATIENCE: Duration = Duration::from_secs(45);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(45);
 /// Size of the header, which is fetched first to check the format of the image.
 pub(crate) const HEADER_BYTES: u64 = 64 << 10;
 

@@ -20,11 +20,9 @@ mod providers;
 mod speed;
 mod view;
 
-pub use fetch::PATIENCE;
 pub(super) use fetch::{Beginning, Fetch, HEADER_BYTES};
 pub(super) use job::Job;
 pub(super) use network::{Net, local};
 pub(super) use providers::Providers;
 pub(super) use speed::Speed;
-pub use view::MAX_SOURCES;
 pub(super) use view::View;

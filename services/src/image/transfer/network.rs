@@ -111,10 +111,23 @@ impl Net {
         *self.endpoint.id().as_bytes()
     }
 
+    /// Returns the members of the cluster.
+    pub(crate) fn members(&self) -> Vec<EndpointAddr> {
+        self.providers.iter().flat_map(|it| it.members()).collect()
+    }
+
+    /// Returns the members and the configured providers.
+    pub(crate) fn providers(&self) -> Vec<EndpointAddr> {
+        self.providers.iter().flat_map(|it| it.all()).collect()
+    }
+
+    pub(crate) fn client(&self, address: EndpointAddr) -> ImagesClient {
+        ImagesClient::new(Channel::new(self.pool.channel(IrohPeer::from(address))))
+    }
+
     /// Calls `Locate` on another node, and sends the addresses of this node.
     pub(crate) async fn locate(&self, address: &EndpointAddr, hash: Hash) -> Located {
-        let channel = self.pool.channel(IrohPeer::from(address.clone()));
-        let images = ImagesClient::new(Channel::new(channel));
+        let images = self.client(address.clone());
         let me: Provider = validate::provider(&self.endpoint.addr());
         let cx = Context::background();
         let asking = async {
@@ -301,7 +314,7 @@ pub(crate) fn local(error: &(dyn Error + 'static)) -> Status {
         // Some errors contain the original I/O error only as text.
         if is_full || FULL.iter().any(|code| said.contains(code)) {
             return Status::resource_exhausted(format!(
-                "the disk is full: {said}; make room, nothing was changed"
+                "the disk is full: {said}; make room, for example with `blixard trash purge`, nothing was changed"
             ));
         }
         if !text.contains(&said) {

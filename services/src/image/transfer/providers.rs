@@ -55,6 +55,17 @@ impl Providers {
         self
     }
 
+    /// Returns the other members of the cluster.
+    pub(crate) fn members(&self) -> impl Iterator<Item = EndpointAddr> {
+        let members = self.members.iter().flat_map(|members| members());
+        members.filter_map(|it| validate::address(&it).ok())
+    }
+
+    /// Returns the members and the configured providers.
+    pub(crate) fn all(&self) -> impl Iterator<Item = EndpointAddr> {
+        self.members().chain(self.known.values().cloned())
+    }
+
     /// Returns the configured form of a relay's URL. Earlier releases report it with a token.
     fn relay(&self, named: &RelayUrl) -> Option<&RelayUrl> {
         self.relays
@@ -106,11 +117,8 @@ impl Providers {
 
     /// Returns the configured addresses of a provider that another node has reported. The reported addresses are ignored.
     pub(crate) fn reported(&self, reported: &EndpointAddr) -> Option<EndpointAddr> {
-        let members = self.members.iter().flat_map(|members| members());
-        members
-            .filter_map(|it| validate::address(&it).ok())
+        self.all()
             .filter(|it| it.id == reported.id)
-            .chain(self.known.get(reported.id.as_bytes()).cloned())
             .reduce(|all, it| all.with_addrs(it.addrs))
     }
 }

@@ -10,7 +10,7 @@ use super::pieces::{Bits, Pieces};
 use crate::image::messages::Progress;
 
 /// Maximum number of nodes that an image is fetched from at the same time.
-pub const MAX_SOURCES: usize = 48;
+pub(crate) const MAX_SOURCES: usize = 48;
 
 /// State that a transfer shares with its callers.
 #[derive(Debug)]

@@ -26,6 +26,11 @@ pub struct Hardware {
     pub mac_address: String,
     /// IPv4 addresses on which forwarded ports listen, by the port of the node. All other ports listen on `127.0.0.1`.
     pub port_addresses: BTreeMap<u32, String>,
+    /// PCI slots of the disks and then of the network card, if an edit has left them out of order. The node
+    /// chooses them, so that devices keep their slots, and requests cannot change them.
+    #[empty_if_missing]
+    #[ignorable]
+    pub slots: Vec<u32>,
 }
 
 impl Hardware {
@@ -75,8 +80,7 @@ impl Hardware {
         (chosen.unwrap_or(Ipv4Addr::LOCALHOST), node_port).into()
     }
 
-    /// Returns whether a bridge, a MAC address or an address of a port is set. Nodes up to 0.1.1 drop these fields, so ask a node with
-    /// `CheckHardware` before you send them.
+    /// Returns whether a bridge, a MAC address or an address of a port is set. `CheckHardware` tells whether a node permits them.
     #[must_use]
     pub fn needs_check(&self) -> bool {
         !self.bridge.is_empty()
@@ -84,8 +88,20 @@ impl Hardware {
             || self.port_addresses.values().any(|it| it != LOOPBACK)
     }
 
+    /// Returns whether some nodes may be unable to run a machine with this hardware.
+    pub(crate) fn depends_on_node(&self) -> bool {
+        self.needs_check() || !self.slots.is_empty()
+    }
+
+    /// Returns whether this hardware has all values that are set in `wanted`.
+    #[must_use]
+    pub fn has(&self, wanted: &Self) -> bool {
+        let mut complete = wanted.clone().or(self);
+        complete.port_addresses.retain(|_, it| it != LOOPBACK);
+        complete == *self
+    }
+
     /// Takes the fields that are not set from `other`.
-    #[cfg(all(feature = "vm-host", target_os = "linux"))]
     pub(crate) fn or(mut self, other: &Self) -> Self {
         if self.machine_type.is_empty() {
             self.machine_type.clone_from(&other.machine_type);
@@ -98,6 +114,9 @@ impl Hardware {
         }
         if self.bridge.is_empty() {
             self.bridge.clone_from(&other.bridge);
+        }
+        if self.slots.is_empty() {
+            self.slots.clone_from(&other.slots);
         }
         if self.mac_address.is_empty() {
             self.mac_address.clone_from(&other.mac_address);
@@ -124,8 +143,7 @@ pub enum Network {
     Unspecified = 0,
     /// The guest cannot open connections. Only its forwarded ports reach it.
     Isolated = 1,
-    /// The guest opens connections through the node. It reaches every address that the node reaches, and the loopback interface of the node
-    /// at `10.0.2.2`.
+    /// The guest opens connections through the node. It reaches every address that the node reaches, except for the loopback interface of the node.
     Nat = 2,
     /// The guest is a host of its own on a bridge of the node. It has no forwarded ports.
     Bridge = 3,
@@ -146,4 +164,8 @@ pub struct GetHardwareResponse {
 #[message]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct CheckHardwareResponse {}
+pub struct CheckHardwareResponse {
+    /// Whether the node keeps the slots of a machine that moves to it. Nodes up to 0.1.2 drop them.
+    #[empty_if_missing]
+    pub keeps_slots: bool,
+}

@@ -65,6 +65,19 @@ pub struct VmSpec {
     pub on_reset: ResetPolicy,
 }
 
+impl VmSpec {
+    /// Returns the names of the files that the machine only reads: its kernel, its initrd and its read-only disks.
+    pub fn read_files(&self) -> impl Iterator<Item = &String> {
+        let booted = self.kernel.iter().flat_map(|it| [&it.kernel, &it.initrd]);
+        let disks = self
+            .disks
+            .iter()
+            .filter(|it| it.read_only)
+            .map(|it| &it.image);
+        booted.chain(disks).filter(|it| !it.is_empty())
+    }
+}
+
 /// A kernel to boot directly. File names are relative to the image folder of the node.
 #[message]
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -90,7 +103,7 @@ pub struct Disk {
     pub read_only: bool,
     /// BLAKE3 hash of the base image of the disk: 64 characters from `0-9a-f`. Empty if `image` is set.
     ///
-    /// The base image is never modified. The machine writes to an overlay of its own, which is deleted together with the machine.
+    /// The base image is never modified. The machine writes to an overlay of its own, which moves to the trash with the machine.
     pub base: String,
 }
 

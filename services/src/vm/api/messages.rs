@@ -18,6 +18,9 @@ pub struct Change {
     pub request_id: String,
     /// Expected version of the machine. If the machine has a different version, the method fails with `ABORTED`.
     pub if_version: Option<u64>,
+    /// Keeps no copy in the trash of the data that a change of a snapshot discards.
+    #[empty_if_missing]
+    pub purge: bool,
 }
 
 impl Change {
@@ -26,6 +29,7 @@ impl Change {
         Self {
             request_id: request_id.into(),
             if_version: None,
+            purge: false,
         }
     }
 
@@ -33,6 +37,13 @@ impl Change {
     #[must_use]
     pub fn if_version(mut self, version: u64) -> Self {
         self.if_version = Some(version);
+        self
+    }
+
+    /// Lets a change of a snapshot discard data without a copy in the trash, which needs time and space.
+    #[must_use]
+    pub const fn purge(mut self) -> Self {
+        self.purge = true;
         self
     }
 }
@@ -193,7 +204,7 @@ pub struct CreateSnapshotResponse {
 #[message]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoreSnapshotResponse {
-    /// Always `true`: the previous state of the machine is lost.
+    /// Always `true`: the previous state of the machine is replaced.
     pub changed: bool,
 }
 

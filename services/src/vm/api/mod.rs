@@ -33,7 +33,4 @@ pub use migration::{
 };
 pub use service::{Vms, VmsClient, VmsServer, VmsService};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use validate::{
-    MAX_COMMAND_LINE_BYTES, MAX_DISKS, MAX_HEALTH_CHECKS, MAX_NAME_BYTES, MAX_PORTS,
-    MAX_PROBE_BYTES,
-};
+pub(crate) use validate::MAX_DISKS;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Code, Context, Result, Status, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
 
 use super::{
     hardware::{CheckHardwareResponse, GetHardwareResponse, Hardware},
@@ -46,9 +46,9 @@ pub trait Vms {
 
     /// Stops a machine.
     ///
-    /// The power button of the machine is pressed first. If the guest still runs after the grace period, its process is told to quit, and
-    /// one second later the process is killed. The default grace period is 30 s. With a grace period of zero, the power button is not
-    /// pressed.
+    /// The power button of the machine is pressed first. Without `grace`, the guest has 30 s to power itself
+    /// off. Otherwise it keeps running, and the reason of the machine says so. With `grace`, a guest that still
+    /// runs after that time is switched off. With a grace period of zero, the power button is not pressed.
     ///
     /// If the machine is already stopping, a grace period that ends sooner replaces the current one. Stopping a machine also cancels its
     /// pending automatic restart.
@@ -77,7 +77,7 @@ pub trait Vms {
         change: Change,
     ) -> Result<RestartResponse>;
 
-    /// Deletes a machine that does not run. With `force`, a running machine is stopped without a grace period and deleted.
+    /// Deletes a machine that does not run. With `force`, a running machine is stopped without a grace period and deleted. Its overlays move to the trash.
     #[rpc(max_message = "256 KiB")]
     async fn delete(&self, name: String, force: bool, change: Change) -> Result<DeleteResponse>;
 
@@ -202,7 +202,7 @@ pub trait Vms {
         change: Change,
     ) -> Result<CreateSnapshotResponse>;
 
-    /// Restores a machine from a snapshot. The current state of its disks and its memory is lost.
+    /// Restores a machine from a snapshot. A copy of its current disks goes to the trash, and its memory is lost.
     ///
     /// A running machine continues from the point at which the snapshot was taken, if the snapshot contains memory. If the machine does not
     /// run, only its disks are restored. If the memory cannot be loaded, for example because the machine was edited, nothing changes.
@@ -217,7 +217,7 @@ pub trait Vms {
         change: Change,
     ) -> Result<RestoreSnapshotResponse>;
 
-    /// Deletes a snapshot of a machine. If the machine has no such snapshot, the method succeeds.
+    /// Deletes a snapshot of a machine. A copy of its disks with the snapshot goes to the trash. If the machine has no such snapshot, the method succeeds.
     #[rpc(max_message = "256 KiB")]
     async fn delete_snapshot(
         &self,
@@ -270,66 +270,47 @@ pub trait Vms {
     #[rpc(max_message = "256 KiB")]
     async fn edit(
         &self,
-        _name: String,
-        _spec: VmSpec,
-        _hardware: Hardware,
-        _change: Change,
-    ) -> Result<EditResponse> {
-        Err(Status::unimplemented("this node cannot edit machines"))
-    }
+        name: String,
+        spec: VmSpec,
+        hardware: Hardware,
+        change: Change,
+    ) -> Result<EditResponse>;
 
     /// Returns the machine type, the processor model and the network access of a machine.
     #[rpc(idempotent, max_message = "256 KiB")]
-    async fn get_hardware(&self, #[tag(1)] _name: String) -> Result<GetHardwareResponse> {
-        Err(Status::unimplemented(
-            "this node does not report the hardware of machines",
-        ))
-    }
+    async fn get_hardware(&self, #[tag(1)] name: String) -> Result<GetHardwareResponse>;
 
-    /// Creates a machine like `Create`, and gives it its hardware in the same commit. An existing machine keeps its hardware.
+    /// Creates a machine like `Create`, and gives it its hardware in the same commit. If the machine exists with other hardware,
+    /// the method fails with `ALREADY_EXISTS`.
     #[rpc(max_message = "256 KiB")]
     async fn create_with_hardware(
         &self,
-        _name: String,
-        _spec: VmSpec,
-        _hardware: Hardware,
-        _change: Change,
-    ) -> Result<CreateWithHardwareResponse> {
-        Err(Status::unimplemented(
-            "this node cannot create machines with their hardware",
-        ))
-    }
+        name: String,
+        spec: VmSpec,
+        hardware: Hardware,
+        change: Change,
+    ) -> Result<CreateWithHardwareResponse>;
 
     /// Fails with `FAILED_PRECONDITION` unless machines of this node can use the bridge and the addresses in `hardware`.
     #[rpc(idempotent, deadline = "10s", max_message = "256 KiB")]
-    async fn check_hardware(&self, #[tag(1)] _hardware: Hardware) -> Result<CheckHardwareResponse> {
-        Err(Status::unimplemented(
-            "this node supports neither bridges nor addresses of ports",
-        ))
-    }
+    async fn check_hardware(&self, #[tag(1)] hardware: Hardware) -> Result<CheckHardwareResponse>;
 }
 
 impl VmsClient {
-    /// Calls `CheckHardware` if the hardware [needs that](Hardware::needs_check).
+    /// Calls `CheckHardware` if the hardware has a bridge, a MAC address, an address of a port, or slots.
     ///
     /// # Errors
     /// Returns `UNIMPLEMENTED` if the node needs an upgrade, and the errors of the call.
     pub async fn ensure_supported(&self, hardware: &Hardware) -> Result<()> {
-        if !hardware.needs_check() {
+        if !hardware.depends_on_node() {
             return Ok(());
         }
-        match self.check_hardware(hardware.clone()).await {
-            // Nodes require the role admin for methods that they do not know.
-            Err(status)
-                if status.code() == Code::Unimplemented
-                    || status.code() == Code::PermissionDenied
-                        && status.message().contains("role admin") =>
-            {
-                Err(Status::unimplemented(
-                    "the node needs an upgrade for bridges and for addresses of ports",
-                ))
-            }
-            checked => checked.map(drop),
+        let node = self.check_hardware(hardware.clone()).await?;
+        if !node.keeps_slots && !hardware.slots.is_empty() {
+            return Err(Status::unimplemented(
+                "the node needs an upgrade to keep the devices of an edited machine in their slots",
+            ));
         }
+        Ok(())
     }
 }

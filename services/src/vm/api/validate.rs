@@ -17,17 +17,17 @@ use super::{
 };
 
 /// Maximum length of the name of a machine or a health check, in bytes.
-pub const MAX_NAME_BYTES: usize = 63;
+pub(crate) const MAX_NAME_BYTES: usize = 63;
 /// Maximum number of disks of a machine.
-pub const MAX_DISKS: usize = 8;
+pub(crate) const MAX_DISKS: usize = 8;
 /// Maximum number of forwarded ports of a machine.
-pub const MAX_PORTS: usize = 32;
+pub(crate) const MAX_PORTS: usize = 32;
 /// Maximum length of the command line of a kernel, in bytes.
-pub const MAX_COMMAND_LINE_BYTES: usize = 2048;
+pub(crate) const MAX_COMMAND_LINE_BYTES: usize = 2048;
 /// Maximum number of health checks of a machine.
-pub const MAX_HEALTH_CHECKS: usize = 16;
+pub(crate) const MAX_HEALTH_CHECKS: usize = 16;
 /// Maximum length of a text in a health check, in bytes.
-pub const MAX_PROBE_BYTES: usize = 512;
+pub(crate) const MAX_PROBE_BYTES: usize = 512;
 
 /// Checks the name of a machine, a health check or a snapshot. `what` is the kind of the named item.
 pub(crate) fn name(what: &str, name: &str) -> Result<()> {

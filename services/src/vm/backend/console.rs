@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
 /// Number of bytes of the latest output that a console keeps.
-pub const CONSOLE_KEPT_BYTES: usize = 64 * 1024;
+pub(crate) const CONSOLE_KEPT_BYTES: usize = 64 * 1024;
 
 /// Whether a console has seen all output of its guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,13 @@
 //! [`OwnDisk`]: the file of a disk that a machine writes to.
 
-use std::{fs::File, io, path::PathBuf};
+use std::path::{Path, PathBuf};
 
-use rustix::{fs::SeekFrom, io::Errno};
+use blixard_rpc::{Result, Status};
 
-use crate::vm::api::{Disk, DiskFormat};
+use crate::{
+    disk,
+    vm::api::{Disk, DiskFormat, VmSpec},
+};
 
 /// File of a disk that a machine writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,16 +20,44 @@ pub struct OwnDisk {
     pub format: DiskFormat,
 }
 
+impl OwnDisk {
+    /// Returns the name that a copy of a writable disk has in a backup and in the trash.
+    #[must_use]
+    pub fn copy_name(index: usize, disk: &Disk) -> String {
+        match is_own_file(disk) {
+            true => format!("file{index}"),
+            false => format!("disk{index}.qcow2"),
+        }
+    }
+
+    pub(crate) fn name_in(&self, spec: &VmSpec) -> String {
+        Self::copy_name(self.index as usize, &spec.disks[self.index as usize])
+    }
+}
+
+/// Copies disks to a folder. Ends early with `ABORTED` when `is_awaited` returns `false`.
+pub(crate) async fn copy_all(
+    disks: Vec<OwnDisk>,
+    spec: &VmSpec,
+    folder: &Path,
+    is_awaited: impl Fn() -> bool + Send + 'static,
+) -> Result<()> {
+    let pairs = Vec::from_iter(
+        disks
+            .into_iter()
+            .map(|it| (folder.join(it.name_in(spec)), it.file)),
+    );
+    let copied = tokio::task::spawn_blocking(move || {
+        pairs
+            .iter()
+            .try_for_each(|(copy, file)| disk::copy(file, copy, &is_awaited))
+    });
+    copied
+        .await
+        .map_err(|error| Status::internal("disks were not copied").with_source(error))?
+}
+
 /// Returns whether the disk is a writable file that is not based on an image. Such a file moves with its machine.
 pub(crate) fn is_own_file(disk: &Disk) -> bool {
     !disk.read_only && disk.base.is_empty()
-}
-
-/// Returns the next position of data or of a hole in a file, or the end of the file if there is none.
-pub(crate) fn next_place(file: &File, place: SeekFrom, size_bytes: u64) -> io::Result<u64> {
-    match rustix::fs::seek(file, place) {
-        Ok(found) => Ok(found.min(size_bytes)),
-        Err(Errno::NXIO) => Ok(size_bytes),
-        Err(error) => Err(error.into()),
-    }
 }

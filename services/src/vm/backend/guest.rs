@@ -170,8 +170,8 @@ pub trait Guest: Send + Sync + 'static {
     /// The process does not answer.
     fn take_in(&mut self) -> impl Future<Output = Result<Self::Wire>> + Send;
 
-    /// Starts to copy the disks that the hypervisor keeps for the machine to an empty folder, while the guest continues. All copies show
-    /// the disks at the instant of this call, without their snapshots. Files in the image folder are not copied.
+    /// Starts to copy the writable disks of the machine to an empty folder, while the guest continues. All copies show
+    /// the disks at the instant of this call, without their snapshots. They have the names of [`OwnDisk::copy_name`](super::OwnDisk::copy_name).
     ///
     /// Call [`end_backup`](Self::end_backup) in any case, also after an error.
     ///
@@ -200,6 +200,20 @@ pub trait Guest: Send + Sync + 'static {
     /// # Errors
     /// A copy has failed or was incomplete, or the process does not answer.
     fn end_backup(&mut self) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Lets the process read the base image of a disk from another file with the same content.
+    ///
+    /// # Errors
+    /// The process does not answer, or cannot open the file.
+    fn use_base(
+        &mut self,
+        spec: &VmSpec,
+        disk: usize,
+        file: &Path,
+    ) -> impl Future<Output = Result<()>> + Send {
+        let _ = (spec, disk, file);
         async { Ok(()) }
     }
 

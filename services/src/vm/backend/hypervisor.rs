@@ -1,6 +1,7 @@
 //! [`Hypervisor`]: checks, starts, finds and removes machines.
 
 use std::{
+    fs::File,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -8,7 +9,7 @@ use std::{
 use blixard_rpc::{Result, Status};
 
 use super::{
-    disk::OwnDisk,
+    disk::{OwnDisk, copy_all},
     guest::{Guest, GuestState, no_backups},
 };
 use crate::vm::api::{Hardware, Network, Snapshot, TransferDisk, TransferFile, VmProcess, VmSpec};
@@ -119,6 +120,20 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether a file in the folder of a machine is a log or a note of the hypervisor. All other files go to the trash before
+    /// the folder is removed. This function blocks.
+    fn is_note(&self, file: &Path) -> bool {
+        let _ = file;
+        false
+    }
+
+    /// Returns the names of the notes in a folder which say that an operation on the disks was interrupted. These notes stay with the
+    /// disks, also in the trash. This function blocks.
+    fn marks_in(&self, folder: &Path) -> Vec<&'static str> {
+        let _ = folder;
+        Vec::new()
+    }
+
     /// Returns the machines that have a folder, or a process from a previous daemon. The name is empty if it is unknown.
     ///
     /// # Errors
@@ -185,13 +200,21 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Returns the files of the disks that a machine writes to, except for those that were never created.
     fn own_disks(&self, id: &MachineId, spec: &VmSpec) -> Vec<OwnDisk>;
 
+    /// Returns the path of a file that a specification can name. The default implementation takes the name for the path.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if there is no such file.
+    fn find(&self, name: &str) -> Result<PathBuf> {
+        Ok(name.into())
+    }
+
     /// Returns the canonical paths of all files that a specification names, except for those that do not exist.
     fn named(&self, spec: &VmSpec) -> Vec<PathBuf>;
 
     /// Returns whether a file is a shared image, on which the disks of machines on this node or on others can be based.
     fn is_image(&self, file: &Path) -> bool;
 
-    /// Returns the latest console output of a machine that has no process, at most [`CONSOLE_KEPT_BYTES`](crate::vm::CONSOLE_KEPT_BYTES).
+    /// Returns the latest console output of a machine that has no process, at most 64 KiB.
     /// Returns `None` if there is none.
     fn said(&self, id: &MachineId) -> Option<Vec<u8>>;
 
@@ -242,8 +265,56 @@ pub trait Hypervisor: Send + Sync + 'static {
         work: SnapshotWork,
     ) -> impl Future<Output = Result<bool>> + Send;
 
-    /// Copies the disks that the hypervisor keeps for a machine without a process, with their snapshots, to an empty folder. Files in the
-    /// image folder are not copied. No process can use the disks meanwhile.
+    /// Copies the disks to `folder` if this work on a snapshot would discard data, and returns whether it
+    /// would. The copies contain that data, and have the names of [`OwnDisk::copy_name`].
+    ///
+    /// The default implementation copies the files as they are, which is right without a process.
+    ///
+    /// # Errors
+    /// A disk cannot be copied.
+    fn keep_disks(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        guest: Option<&mut Self::Guest>,
+        (name, work): (&str, SnapshotWork),
+        folder: &Path,
+    ) -> impl Future<Output = Result<bool>> + Send {
+        let _ = (guest, name);
+        let disks = self.own_disks(id, spec);
+        async move {
+            if work != SnapshotWork::Create {
+                copy_all(disks, spec, folder, || true).await?;
+            }
+            Ok(work != SnapshotWork::Create)
+        }
+    }
+
+    /// Opens the disks and the base images that a process uses, and returns them with their last known
+    /// paths. The default implementation opens the disks of the specification.
+    fn open_files(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        process: &VmProcess,
+    ) -> Vec<(PathBuf, File)> {
+        let _ = process;
+        let paths = self.own_disks(id, spec).into_iter().map(|it| it.file);
+        paths
+            .filter_map(|it| File::open(&it).ok().map(|file| (it, file)))
+            .collect()
+    }
+
+    /// Returns the verified files of a machine's base images, by the positions of their disks.
+    ///
+    /// # Errors
+    /// An image is not available.
+    fn bases(&self, spec: &VmSpec) -> impl Future<Output = Result<Vec<(usize, PathBuf)>>> + Send {
+        let _ = spec;
+        async { Ok(Vec::new()) }
+    }
+
+    /// Copies the writable disks of a machine without a process, with their snapshots, to an empty folder. The copies have the names of [`OwnDisk::copy_name`]. No process can use the disks meanwhile.
     ///
     /// The copy ends early with `ABORTED` when `is_awaited` returns `false`. After that, nothing writes to `folder`.
     ///

@@ -7,10 +7,11 @@ pub(crate) mod console;
 pub(crate) mod disk;
 mod guest;
 mod hypervisor;
+pub(crate) mod slots;
 
 pub(crate) use console::{CONSOLE_KEPT_BYTES, Console, Heard};
 pub(crate) use disk::OwnDisk;
-pub(crate) use disk::{is_own_file, next_place};
+pub(crate) use disk::{copy_all, is_own_file};
 pub(crate) use guest::next;
 pub use guest::{Agent, Guest, GuestEvent, GuestState, Ran};
 pub use hypervisor::{Adoption, Hypervisor, MachineId, SnapshotWork};

@@ -38,6 +38,20 @@ impl BackedUpVm {
             .collect()
     }
 
+    /// Keeps a machine in a restored data folder from using the files with these names as its disks,
+    /// until [`VmHost::adopt`](super::VmHost::adopt) accepts them.
+    ///
+    /// # Errors
+    /// Fails if the folder of the machine cannot be written.
+    pub fn distrust(&self, data: &Path, names: &[&str]) -> std::io::Result<()> {
+        let folder = data.join(&self.folder);
+        crate::redb_recovery::create_folder(&folder)?;
+        std::fs::write(folder.join(crate::vm::keeper::UNPROVEN), names.join("\n"))?;
+        [folder.join(crate::vm::keeper::UNPROVEN), folder]
+            .iter()
+            .try_for_each(|it| std::fs::File::open(it)?.sync_all())
+    }
+
     fn of(record: &Record) -> Result<Self> {
         let files = record.spec.disks.iter().filter(|disk| is_own_file(disk));
         Ok(Self {

@@ -17,11 +17,12 @@ use tokio::{
 
 use super::{lost_records::RUN, vm_host::VmHost};
 use crate::{
-    disk_space::{self, free_bytes},
+    disk_space,
+    loss::{Action, Asset, losses},
     redb_recovery,
     vm::{
         api::{Change, DesiredState, VmState},
-        backend::{Hypervisor, is_own_file},
+        backend::Hypervisor,
         records::{RECORDS_FILE, Record, blocking},
     },
 };
@@ -32,11 +33,13 @@ use crate::{
 pub struct VmBackup {
     /// Names of the copied machines.
     pub machines: Vec<String>,
-    /// Names of the files in the image folder to which these machines write. They are not part of the copy.
-    pub files: Vec<String>,
+    /// Names and paths of the kernels, initrds and read-only disks of these machines. They are not part of the copy.
+    pub files: Vec<(String, PathBuf)>,
+    /// Hashes of their base images, which are not part of the copy either.
+    pub bases: Vec<String>,
     /// Names of the machines whose snapshots are not part of the copy, because the machines were running.
     pub without_snapshots: Vec<String>,
-    /// Those of `files` that are missing, or in whose place is another file.
+    /// Names of the writable disks that are missing, or in whose place is another file.
     pub faulty_files: Vec<String>,
 }
 
@@ -74,8 +77,7 @@ impl<H: Hypervisor> VmHost<H> {
     /// failure at that instant. All machines in the copy are stopped, because they may still run on this node.
     ///
     /// The copy does not contain
-    ///
-    /// - files in the image folder: kernels, base images, and disks that a specification names as a file,
+    /// - the files that machines only read, which the result names,
     /// - snapshots of machines that run during the backup,
     /// - machines that are being received from another node or deleted, or that leave this node during the backup,
     /// - the responses to completed requests. A request that is repeated after the backup was restored is carried out again.
@@ -143,28 +145,18 @@ impl<H: Hypervisor> VmHost<H> {
             needed_bytes = needed_bytes.saturating_add(self.size_of_copy(record)?);
         }
         let keep_free_bytes = self.0.shared.keep_free_bytes;
-        let has_room = |more_bytes: u64| {
-            let free = free_bytes(folder)?;
-            if more_bytes.saturating_add(keep_free_bytes) <= free {
-                return Ok(());
-            }
-            Err(Status::resource_exhausted(format!(
-                "a backup of the machines needs {} MiB in {}, but of the {} MiB that are free there, {} MiB must stay free: make room, or use a folder on another disk",
-                needed_bytes.div_ceil(MIB),
-                folder.display(),
-                free / MIB,
-                keep_free_bytes / MIB
-            )))
+        let has_room = |bytes| {
+            disk_space::check_room(folder, "a backup of the machines", bytes, keep_free_bytes)
         };
         has_room(needed_bytes)?;
         let mut backup = VmBackup::default();
         let copied = async {
-            let mut files = BTreeSet::new();
+            let (mut files, mut bases) = (BTreeSet::new(), BTreeSet::new());
             for record in records.machines() {
                 let Some(has_snapshots) = self.copy_machine(record, folder, awaited).await? else {
                     continue;
                 };
-                if !has_snapshots && self.has_snapshots(record).await {
+                if !has_snapshots && self.has_snapshots(record) {
                     backup.without_snapshots.push(record.name.clone());
                 }
                 backup.machines.push(record.name.clone());
@@ -178,10 +170,28 @@ impl<H: Hypervisor> VmHost<H> {
                 backup
                     .faulty_files
                     .extend(faults.map(|it| it.image).filter(|it| !it.is_empty()));
-                let disks = record.spec.disks.iter().filter(|disk| is_own_file(disk));
-                files.extend(disks.map(|disk| disk.image.clone()));
+                files.extend(record.spec.read_files().cloned());
+                bases.extend(
+                    record
+                        .spec
+                        .disks
+                        .iter()
+                        .map(|it| it.base.clone())
+                        .filter(|it| !it.is_empty()),
+                );
             }
-            backup.files = files.into_iter().collect();
+            let find = |name: String| {
+                self.0
+                    .shared
+                    .hypervisor
+                    .find(&name)
+                    .ok()
+                    .map(|it| (name, it))
+            };
+            (backup.files, backup.bases) = (
+                files.into_iter().filter_map(find).collect(),
+                Vec::from_iter(bases),
+            );
             Ok::<_, Status>(())
         };
         let is_full = async {
@@ -262,20 +272,22 @@ impl<H: Hypervisor> VmHost<H> {
             .shared
             .hypervisor
             .own_disks(&record.id()?, &record.spec);
-        let copied = disks.iter().filter(|disk| {
-            let disk = record.spec.disks.get(disk.index as usize);
-            !disk.is_some_and(is_own_file)
-        });
+
         // A machine that is deleted meanwhile needs no space.
-        let sizes = copied.filter_map(|disk| Some(disk.offer(false).ok()?.data_bytes));
+        let sizes = disks
+            .iter()
+            .filter_map(|disk| Some(disk.offer(false).ok()?.data_bytes));
         Ok(sizes.sum())
     }
 
-    async fn has_snapshots(&self, record: &Record) -> bool {
-        let Ok(id) = record.id() else { return false };
-        // Some disks do not support snapshots.
-        let found = self.0.shared.hypervisor.snapshots(&id, &record.spec).await;
-        found.is_ok_and(|found| !found.is_empty())
+    /// Returns whether a copy of the running machine lacks snapshots, as a move would.
+    fn has_snapshots(&self, record: &Record) -> bool {
+        let assets = self.0.shared.assets(record).map(|all| {
+            all.into_iter()
+                .filter(|it| matches!(it, Asset::Snapshots { .. }))
+                .collect()
+        });
+        !losses(&Action::MoveGuest(record.name.clone()), assets).is_empty()
     }
 }
 
@@ -368,4 +380,3 @@ const ATTEMPTS: usize = 10;
 const RETRY: Duration = Duration::from_secs(1);
 /// Interval at which the free space is checked.
 const SPACE_CHECK: Duration = Duration::from_millis(100);
-const MIB: u64 = 1 << 20;

@@ -29,7 +29,7 @@ pub(crate) async fn from<H: Hypervisor>(
         )));
     }
     let wire = shared.hypervisor.disk_wire(&record.id()?).await?;
-    let (say, answers) = Streaming::channel(QUEUED);
+    let (say, answers) = Streaming::strict_channel(QUEUED);
     tokio::spawn(forward(
         wire,
         say,

@@ -8,6 +8,7 @@ use super::{
     entry::{Check, Entry},
     receive::{Fetch, Readers},
 };
+use crate::trash::Trash;
 use crate::vm::{
     api::{DiskFormat, Vm},
     keeper::Storage,
@@ -24,7 +25,9 @@ pub struct HostConfig {
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) keep_free_bytes: Option<u64>,
     pub(crate) health_check_addresses: Vec<SocketAddr>,
-    pub(crate) storage: Option<Storage>,
+    pub(crate) storage: Storage,
+    pub(crate) trash: Option<Trash>,
+    pub(crate) is_copy: bool,
 }
 
 impl HostConfig {
@@ -48,28 +51,29 @@ impl HostConfig {
         self
     }
 
-    /// Refuses to give a machine a file of another machine, if one of them writes to it. By default,
-    /// such machines only cannot run at the same time.
-    #[must_use]
-    pub const fn exclusive_disks(mut self) -> Self {
-        self.entry.has_exclusive_disks = true;
-        self
-    }
-
-    /// Makes the host recognise each writable disk by its file instead of its path, and describe each machine beside its disks.
-    ///
-    /// A start, a move or a snapshot then fails if another file or an older copy is in the place of a disk, until
-    /// [`VmHost::adopt`](super::VmHost::adopt) accepts that file. These steps also fail while `check_folders` fails, which it should do if
-    /// a folder of the host is not mounted. Call [`VmHost::survey`](super::VmHost::survey) every few seconds.
+    /// Sets the function that checks the folders of the host. It should fail if one of them is not mounted.
+    /// Meanwhile, the host neither creates, starts, moves nor deletes machines.
     #[must_use]
     pub fn verified_storage(
         mut self,
         check_folders: impl Fn() -> Result<()> + Send + Sync + 'static,
     ) -> Self {
-        self.storage = Some(Storage {
-            check: Arc::new(check_folders),
-            home: String::new(),
-        });
+        self.storage.check = Some(Arc::new(check_folders));
+        self
+    }
+
+    /// Sets the area that keeps whatever the host removes. The default is `trash` in the folder of the host.
+    #[must_use]
+    pub fn trash(mut self, trash: Trash) -> Self {
+        self.trash = Some(trash);
+        self
+    }
+
+    /// Tells the host that its folder is a copy, so that it starts no machine on its own. The host itself
+    /// notices a copy of its records, unless that was written over the original file.
+    #[must_use]
+    pub const fn copied(mut self, is_copy: bool) -> Self {
+        self.is_copy = is_copy;
         self
     }
 
@@ -117,7 +121,7 @@ impl HostConfig {
         self
     }
 
-    /// Sets the space in bytes that must stay free on the disk when machines are received from other nodes. The default is 1 GiB.
+    /// Sets the space in bytes that must stay free on the disk when the host receives or copies disks. The default is 1 GiB.
     #[must_use]
     pub const fn keep_free_bytes(mut self, bytes: u64) -> Self {
         self.keep_free_bytes = Some(bytes);

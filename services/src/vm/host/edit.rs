@@ -67,8 +67,13 @@ fn edited(record: &Record, spec: &VmSpec, wanted: &Hardware) -> Record {
             .any(|(index, it)| !it.read_only && disk_name(index, it) == name)
     };
     edited.marks.disks.retain(|it| is_written(&it.name));
-    (edited.spec, edited.edition) = (spec.clone(), record.edition.max(1) + 1);
-    edited.set_hardware(wanted.clone().or(&record.hardware()));
+    edited.set_spec(spec.clone());
+    edited.edition = record.edition.max(1) + 1;
+    let wanted = Hardware {
+        slots: Vec::new(),
+        ..wanted.clone()
+    };
+    edited.set_hardware(wanted.or(&edited.hardware()));
     edited
 }
 
@@ -108,6 +113,11 @@ pub(super) async fn check_machine<H: Hypervisor>(
     if !wanted.mac_address.is_empty() && wanted.mac_address != record.hardware().mac_address {
         return Err(Status::invalid_argument(
             "the node chooses the MAC address, so that it is unique: leave it empty",
+        ));
+    }
+    if !wanted.slots.is_empty() && wanted.slots != record.hardware().slots {
+        return Err(Status::invalid_argument(
+            "the node chooses the slots of devices: leave them empty",
         ));
     }
     if hardware.network == Network::Bridge && !spec.ports.is_empty() {

@@ -6,11 +6,11 @@ use std::{
     path::{Component, Path},
 };
 
-use blixard_rpc::{Result, Status, dispatch::BoxFuture};
+use blixard_rpc::{BoxFuture, Result, Status};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::vm::{
-    api::{Disk, Vm, VmSpec},
+    api::{Disk, Vm, VmSpec, VmState},
     backend::Hypervisor,
     keeper::HostState,
     records::Record,
@@ -20,7 +20,7 @@ use crate::vm::{
 pub(super) struct Entry {
     pub(super) before_create: Check,
     pub(super) before_receive: Check,
-    pub(super) has_exclusive_disks: bool,
+
     /// Held from the check of a file until its machine is recorded.
     turn: Mutex<()>,
 }
@@ -34,7 +34,7 @@ impl Entry {
         name: &str,
         spec: &VmSpec,
     ) -> Result<Option<MutexGuard<'_, ()>>> {
-        if !self.has_exclusive_disks || files(spec).next().is_none() {
+        if files(spec).next().is_none() {
             return Ok(None);
         }
         let turn = self.turn.lock().await;
@@ -42,6 +42,7 @@ impl Entry {
             .records
             .all()
             .into_iter()
+            .filter(|it| it.life.state != VmState::Deleting)
             .partition(|it| it.name == name);
         for disk in files(spec).filter(|disk| own.iter().all(|it| !it.spec.disks.contains(disk))) {
             let conflicts = |other: &Disk| {

@@ -22,7 +22,9 @@ mod readers;
 mod receive;
 mod restore;
 mod service;
+mod survey;
 mod unrecorded;
+mod upkeep;
 mod vm_host;
 
 pub use backed_up::BackedUpVm;

@@ -109,7 +109,7 @@ pub(super) async fn receive<H: Hypervisor>(
     };
     let record = read_offer(&offer)?;
     let place = shared.arrivals.reserve(&record.uuid)?;
-    let (answers, responses) = Streaming::channel(ANSWERS_QUEUED);
+    let (answers, responses) = Streaming::strict_channel(ANSWERS_QUEUED);
     let (shared, fetch, readers) = (shared.clone(), fetch.clone(), readers.clone());
     let (peer, permit) = (cx.peer().clone(), Permit::of(cx));
     // Once a machine is recorded, its keeper must run to the end, even if the call is cancelled.

@@ -13,6 +13,7 @@ use super::{
     receive::{self, sender},
     vm_host::VmHost,
 };
+use crate::loss::Action;
 use crate::vm::{
     api::{
         AddHealthCheckResponse, CancelMigrationResponse, CarryRequest, CarryResponse, Change,
@@ -27,17 +28,39 @@ use crate::vm::{
         Vm, VmHealth, VmSpec, VmUsage, Vms, WatchResponse, validate,
     },
     backend::{Console, Hypervisor, SnapshotWork},
-    machine::{DEFAULT_GRACE, Request},
+    machine::Request,
     records::{Answer, ChangeRequest, Record, missing},
 };
 
 impl<H: Hypervisor> VmHost<H> {
     async fn request(&self, name: String, request: Request, change: Change) -> Result<Answer> {
         validate::name("machine", &name)?;
-        if matches!(request, Request::Stop(grace) | Request::Restart(grace) if !grace.is_zero())
-            && let Ok(record) = self.0.shared.records.get(&name)
+        let is_gentle = match request {
+            Request::ShutDown | Request::Reboot => true,
+            Request::Stop(grace) | Request::Restart(grace) => !grace.is_zero(),
+            _ => false,
+        };
+        if let Some(record) = self
+            .0
+            .shared
+            .records
+            .get(&name)
+            .ok()
+            .filter(|it| is_gentle && it.life.is_active())
         {
-            self.0.shared.check_stop(&record)?;
+            let remedy = "bring it back with `blixard trash restore`, or stop the machine with `--force`, which keeps it in the trash";
+            self.0
+                .shared
+                .check_lossless(Action::EndGuest(name.clone()), &record, remedy)
+                .await?;
+        }
+        if matches!(request, Request::Reboot | Request::Restart(_))
+            && let Ok(record) = self.0.shared.records.get(&name)
+            && let Some(missing) = super::upkeep::missing_files(&self.0.shared, &record).first()
+        {
+            return Err(Status::failed_precondition(format!(
+                "{name} would not start again: {missing}"
+            )));
         }
         let content = format!("{request:?}");
         let named = name.clone();
@@ -63,7 +86,12 @@ impl<H: Hypervisor> VmHost<H> {
         work: SnapshotWork,
     ) -> Result<bool> {
         validate::name("machine", &name)?;
-        validate::name("snapshot", &snapshot)?;
+        // A disk from elsewhere can have snapshots with any names.
+        let is_foreign = (1..=MAX_FOREIGN_NAME_BYTES).contains(&snapshot.len())
+            && !snapshot.contains(|it: char| it.is_control() || it == '/');
+        if work == SnapshotWork::Create || !is_foreign {
+            validate::name("snapshot", &snapshot)?;
+        }
         let request = ChangeRequest::new(&name, change, &format!("{work:?}Snapshot {snapshot}"))?;
         let shared = &self.0.shared;
         if let Some(changed) = shared.records.previous_result(&request).await? {
@@ -169,9 +197,9 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                     "{named} is being deleted: create it again when it is gone"
                 )))
             }
-            Some(record) if record.spec == spec => Ok(None),
+            Some(record) if record.spec == spec && record.hardware().has(&wanted) => Ok(None),
             Some(_) => Err(Status::already_exists(format!(
-                "there is a machine {named} with another spec: edit or delete it, or use another name"
+                "there is a machine {named} with another spec or other hardware: edit or delete it, or use another name"
             ))),
             None => possible.map(|()| Some(new)),
         };
@@ -197,7 +225,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         grace: Option<Duration>,
         change: Change,
     ) -> Result<StopResponse> {
-        let request = Request::Stop(grace.unwrap_or(DEFAULT_GRACE));
+        let request = grace.map_or(Request::ShutDown, Request::Stop);
         changed_response!(StopResponse, self.request(name, request, change).await?)
     }
 
@@ -221,7 +249,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
         grace: Option<Duration>,
         change: Change,
     ) -> Result<RestartResponse> {
-        let request = Request::Restart(grace.unwrap_or(DEFAULT_GRACE));
+        let request = grace.map_or(Request::Reboot, Request::Restart);
         changed_response!(RestartResponse, self.request(name, request, change).await?)
     }
 
@@ -461,9 +489,9 @@ impl<H: Hypervisor> Vms for VmHost<H> {
                 .life
                 .migrate(migration, now)
                 .map_err(|status| with_subject(&named, &status))?;
-            if changed && record.hardware().needs_check() {
+            if changed && record.hardware().depends_on_node() {
                 possible?;
-                if !checked.needs_check() {
+                if !checked.depends_on_node() {
                     return Err(Status::aborted(format!(
                         "{named} was edited meanwhile: try again"
                     )));
@@ -582,7 +610,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
     async fn check_hardware(&self, hardware: Hardware) -> Result<CheckHardwareResponse> {
         validate::hardware(&hardware)?;
         self.0.shared.hypervisor.check_network(&hardware).await?;
-        Ok(CheckHardwareResponse::default())
+        Ok(CheckHardwareResponse { keeps_slots: true })
     }
 
     async fn get_hardware(&self, name: String) -> Result<GetHardwareResponse> {
@@ -603,5 +631,7 @@ fn with_context(name: &str, status: &Status) -> Status {
 }
 
 const MAX_NODE_BYTES: usize = 256;
+/// QEMU's limit for the name of a snapshot.
+const MAX_FOREIGN_NAME_BYTES: usize = 255;
 /// Maximum number of machines on a page of `List`. A page of machines of the maximum size fits into one message.
 const PAGE: usize = 200;

@@ -6,63 +6,19 @@ use blixard_rpc::{Result, Status};
 
 use super::{restore::exists, vm_host::VmHost};
 use crate::{
-    data_folder::has_overlays,
+    data_folder::overlays_in,
     vm::{
         api::{
             Cause, Change, DesiredState, Migration, Reason, Vm, VmProcess, VmSpec, VmState,
             validate,
         },
         backend::{Hypervisor, MachineId},
-        keeper::description,
+        keeper::{UNPROVEN, description},
         records::{Marks, Record, blocking, missing},
     },
 };
 
 impl<H: Hypervisor> VmHost<H> {
-    /// Compares the records with the files and processes, and describes each difference with its remedy. It also notes the changes that other
-    /// programs have made to the disks of stopped machines, so that an earlier copy is not taken for such a disk.
-    ///
-    /// # Errors
-    /// Returns the error of [`verified_storage`](super::HostConfig::verified_storage) or of [`unrecorded`](Self::unrecorded).
-    pub async fn survey(&self) -> Result<Vec<String>> {
-        let (shared, mut problems) = (self.0.shared.clone(), Vec::new());
-        let found = blocking(move || {
-            shared.check_folders()?;
-            // The files of a moving machine come and go.
-            let resting = shared
-                .records
-                .all()
-                .into_iter()
-                .filter(|it| it.life.migration.is_none());
-            Ok::<_, Status>(Vec::from_iter(resting.map(|it| (shared.inspect(&it), it))))
-        });
-        let records = &self.0.shared.records;
-        for (found, record) in found.await?? {
-            if records.get(&record.name).is_ok_and(|it| it == record) {
-                let warning = if record.process.is_some() {
-                    "; its guest may have the only copy, so save the data before you stop it"
-                } else {
-                    ""
-                };
-                problems.extend(
-                    found
-                        .faults
-                        .iter()
-                        .map(|it| format!("{}: {it}{warning}", record.name)),
-                );
-            }
-            if let Some(marks) = found.marks {
-                // A full disk must not hide the findings. The previous marks stay valid, and the next survey tries again.
-                let _ = records.mark(&record, marks).await;
-            }
-        }
-        let unrecorded = self.unrecorded().await?.into_iter();
-        problems.extend(
-            unrecorded.map(|it| format!("{}: {}", it.name, it.reason.unwrap_or_default().message)),
-        );
-        Ok(problems)
-    }
-
     /// Returns the machines that have files or a process on this node, but no record. The reason of each names its remedy.
     ///
     /// # Errors
@@ -185,6 +141,23 @@ impl<H: Hypervisor> VmHost<H> {
                 "{name} still runs with its previous disks: save their data if you need it, and stop it"
             )));
         }
+        if let Some(unproven) = shared
+            .hypervisor
+            .folder_of(&record.id()?)
+            .map(|it| it.join(UNPROVEN))
+            .filter(|it| it.exists())
+        {
+            // The disks must be there, or a file that appears later would count as accepted.
+            if let Some(disk) = shared
+                .inspect(record)
+                .faults
+                .iter()
+                .find(|it| !it.file.exists())
+            {
+                return Err(Status::data_loss(format!("{name}: {disk}")));
+            }
+            std::fs::remove_file(unproven)?;
+        }
         let mut accepted = record.clone();
         (accepted.marks, accepted.life.reason) = (Marks::default(), None);
         let found = shared.inspect(&accepted);
@@ -219,7 +192,7 @@ fn stray(
         (None, Some(pid)) => format!(
             "it runs without a record, as process {pid}: bring back its data folder and restart the node, or end the process"
         ),
-        (None, None) => match has_overlays(folder) {
+        (None, None) => match overlays_in(folder).map(|it| !it.is_empty()) {
             Ok(false) => return None,
             Ok(true) => format!(
                 "the disks in {shown} have no record and no settings: restore newer records, or move that folder away"

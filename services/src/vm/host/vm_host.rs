@@ -20,6 +20,7 @@ use super::{
 use crate::{
     data_folder::file_identity,
     redb_recovery,
+    trash::{OpenFiles, Trash},
     vm::{
         api::VmsServer,
         backend::Hypervisor,
@@ -111,8 +112,22 @@ impl<H: Hypervisor> VmHost<H> {
         let memory = memory.unwrap_or_else(|| hypervisor.memory_bytes());
         let records = Records::open(folder.join(RECORDS_FILE), memory, sender).await?;
         let home = file_identity(&folder.join(RECORDS_FILE).metadata()?);
+        let is_copy = |marked: &str| config.is_copy || !marked.is_empty() && marked != home;
+        let copied = records
+            .all()
+            .into_iter()
+            .filter(|it| is_copy(&it.marks.home))
+            .map(|it| it.uuid.clone())
+            .collect();
+        let trash = config.trash.unwrap_or_else(|| Trash::new(folder));
         let shared = HostState {
-            storage: config.storage.map(|it| Storage { home, ..it }),
+            storage: Storage {
+                home,
+                ..config.storage
+            },
+            open_files: OpenFiles::new(trash.clone()),
+            trash,
+            copied: Arc::new(Mutex::new(copied)),
             hypervisor: Arc::new(hypervisor),
             records,
             consoles: Consoles::default(),
@@ -128,6 +143,7 @@ impl<H: Hypervisor> VmHost<H> {
             let stop = Arc::clone(&stop);
             async move {
                 let mut keepers = JoinSet::new();
+                keepers.spawn(super::upkeep::keep_up(shared.clone()));
                 loop {
                     tokio::select! {
                         () = stop.notified() => return keepers.shutdown().await,
@@ -162,6 +178,12 @@ impl<H: Hypervisor> VmHost<H> {
     #[must_use]
     pub fn server(&self) -> VmsServer<Self> {
         VmsServer::new(self.clone())
+    }
+
+    /// Returns the area that keeps the disks of deleted and moved machines.
+    #[must_use]
+    pub fn trash(&self) -> &Trash {
+        &self.0.shared.trash
     }
 
     /// Returns the hypervisor.

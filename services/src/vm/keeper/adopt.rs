@@ -2,7 +2,7 @@
 
 use super::{description, task::Keeper};
 use crate::vm::{
-    api::{Cause, Migration, MigrationPhase, Reason, VmState},
+    api::{Cause, DesiredState, Migration, MigrationPhase, Reason, VmState},
     backend::{Adoption, Guest, GuestEvent, GuestState, Hypervisor},
     machine::{Observation, Request},
     records::Record,
@@ -24,6 +24,45 @@ impl<H: Hypervisor> Keeper<H> {
         {
             tracing::warn!(machine = %self.id.name, "the record of a machine was outdated, and has got the settings that are stored beside its disks");
         }
+    }
+
+    /// Returns whether the record of the machine is a copy that the keeper has not dealt with yet.
+    pub(super) fn is_copied(&self) -> bool {
+        self.shared
+            .copied
+            .lock()
+            .expect("no holder panics")
+            .contains(&self.id.uuid.to_string())
+    }
+
+    /// Keeps a machine from starting on its own if its record is a copy. The original may still run.
+    pub(super) async fn rest_if_copied(&self) {
+        if self.is_copied() && self.guest.is_none() {
+            let rests = |record: &mut Record, now| {
+                let life = &mut record.life;
+                if life.desired != DesiredState::Running
+                    || !matches!(life.state, VmState::Starting | VmState::Failed)
+                {
+                    return false;
+                }
+                let reason = Reason {
+                    cause: Cause::Lost,
+                    message:
+                        "the data folder is a copy: start the machine if it runs on no other host"
+                            .to_owned(),
+                };
+                life.observe(Observation::Gone(reason.clone()), None, now);
+                (life.desired, life.recover_at, life.reason) =
+                    (DesiredState::Stopped, None, Some(reason));
+                true
+            };
+            self.shared.records.observe(&self.record(), rests).await;
+        }
+        self.shared
+            .copied
+            .lock()
+            .expect("no holder panics")
+            .remove(&self.id.uuid.to_string());
     }
 
     /// Finds the process that a previous daemon has started for the machine. Returns `false` if the search was inconclusive and has to be

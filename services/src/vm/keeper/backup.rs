@@ -43,7 +43,7 @@ impl<H: Hypervisor> Keeper<H> {
                 return;
             }
             None if record.life.is_active() => Err(Status::unavailable(
-                "it does not answer: stop it, which kills its process if necessary, and repeat the backup",
+                "it does not answer: stop it with force, which kills its process if necessary, and repeat the backup",
             )),
             None => Ok(()),
         };
@@ -82,14 +82,12 @@ impl<H: Hypervisor> Keeper<H> {
             .back_up(&self.id, &record.spec, folder, is_awaited)
             .await?;
         // The backup names a disk that it lacks. It must not contain another file in its place.
-        for disk in before
-            .iter()
-            .chain(&self.shared.inspect(record).faults)
-            .filter(|it| it.image.is_empty())
-        {
-            let copy = folder.join(disk.file.file_name().unwrap_or_default());
+        for disk in before.iter().chain(&self.shared.inspect(record).faults) {
+            let copy = folder.join(&disk.copy_name);
             if copy.exists() {
-                std::fs::remove_file(copy)?;
+                std::fs::remove_file(&copy).map_err(|error| {
+                    Status::internal(format!("{} cannot be removed: {error}", copy.display()))
+                })?;
             }
         }
         Ok(())

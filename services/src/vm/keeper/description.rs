@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write as _, path::Path};
 
-use blixard_rpc::{Result, small_file};
+use blixard_rpc::{Result, internal::small_file};
 
 use crate::{
     database, redb_recovery,
@@ -36,4 +36,4 @@ pub(crate) fn read(folder: &Path, uuid: &str) -> Option<Record> {
     .filter(|it| it.uuid == uuid)
 }
 
-const FILE: &str = "machine";
+pub(super) const FILE: &str = "machine";

@@ -83,6 +83,11 @@ impl HealthChecks {
         console: Option<&Arc<Console>>,
         agent: impl Fn() -> Option<Arc<dyn Agent>>,
     ) {
+        // The record forgets the health of a check that was disabled for a moment, which the keeper may not have seen.
+        for (check, tally) in &mut self.checks {
+            let status = record.health_checks.iter().find(|it| it.check == *check);
+            tally.health = status.map_or(VmHealth::Unspecified, |it| it.health);
+        }
         let wanted: Vec<HealthCheck> = match (record.life.state, console) {
             (VmState::Running, Some(_)) => record
                 .health_checks

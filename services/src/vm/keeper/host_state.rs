@@ -1,7 +1,7 @@
 //! [`HostState`]: state that the service shares with all keepers. [`Consoles`] and [`DiskJobs`] let the service reach individual machines.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt,
     net::SocketAddr,
     path::PathBuf,
@@ -12,6 +12,7 @@ use blixard_rpc::{Result, Status};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::backup_job::BackupJob;
+use crate::trash::{OpenFiles, Trash};
 use crate::vm::{
     backend::{Console, SnapshotWork},
     migration::{Arrivals, Nodes},
@@ -31,13 +32,18 @@ pub(crate) struct HostState<H> {
     pub(crate) keep_free_bytes: u64,
     /// Addresses that the health checks of all machines may reach.
     pub(crate) health_check_addresses: Arc<[SocketAddr]>,
-    pub(crate) storage: Option<Storage>,
+    pub(crate) storage: Storage,
+    pub(crate) trash: Trash,
+    pub(crate) open_files: OpenFiles,
+    /// UUIDs of the machines whose records were a copy when the host was opened.
+    pub(crate) copied: Arc<Mutex<HashSet<String>>>,
 }
 
-/// The setting `HostConfig::verified_storage`.
-#[derive(Clone)]
+/// Tells whether the host works on the right files.
+#[derive(Clone, Default)]
 pub(crate) struct Storage {
-    pub(crate) check: Arc<dyn Fn() -> Result<()> + Send + Sync>,
+    /// The setting `HostConfig::verified_storage`.
+    pub(crate) check: Option<Arc<dyn Fn() -> Result<()> + Send + Sync>>,
     /// Identity of the file with the records.
     pub(crate) home: String,
 }
@@ -57,6 +63,9 @@ impl<H> Clone for HostState<H> {
             disk_jobs: self.disk_jobs.clone(),
             nodes: self.nodes.clone(),
             storage: self.storage.clone(),
+            trash: self.trash.clone(),
+            open_files: self.open_files.clone(),
+            copied: Arc::clone(&self.copied),
             arrivals: self.arrivals.clone(),
             keep_free_bytes: self.keep_free_bytes,
             health_check_addresses: Arc::clone(&self.health_check_addresses),

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_rpc::{Code, Context, Result, Status};
+use blixard_rpc::{Context, Result, Status};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -14,7 +14,7 @@ use tokio::{
 
 use super::task::{Keeper, RETRY};
 use crate::{
-    database,
+    database, loss,
     vm::{
         api::{
             Migration, MigrationMode, MigrationPhase, TransferAnswer, TransferOffer, TransferPart,
@@ -90,19 +90,13 @@ impl<H: Hypervisor> Keeper<H> {
         hypervisor.settle(&self.id, &record.spec).map_err(plain)?;
         self.prove().await.map_err(plain)?;
         let disks = hypervisor.own_disks(&self.id, &record.spec);
-        if live && !disks.is_empty() {
-            let snapshots = match hypervisor.snapshots(&self.id, &record.spec).await {
-                Ok(snapshots) => snapshots,
-                // The disks do not support snapshots, so there are none.
-                Err(status) if status.code() == Code::FailedPrecondition => Vec::new(),
-                Err(status) => return Err(plain(status)),
-            };
-            if let Some(snapshot) = snapshots.first() {
-                return Err(plain(Status::failed_precondition(format!(
-                    "snapshots such as {} cannot be migrated with a running machine: delete them, or stop the machine and migrate it cold",
-                    snapshot.name
-                ))));
-            }
+        if live {
+            let action = loss::Action::MoveGuest(record.name.clone());
+            let remedy = "stop the machine and migrate it cold, or delete its snapshots";
+            self.shared
+                .check_lossless(action, record, remedy)
+                .await
+                .map_err(plain)?;
         }
         let offered: Result<Vec<_>> = disks.iter().map(|disk| disk.offer(live)).collect();
         let offered = offered.map_err(plain)?;
@@ -216,12 +210,11 @@ impl<H: Hypervisor> Keeper<H> {
     async fn remove_moved(&mut self, migration: &Migration, held: Option<Duration>) {
         self.close().await;
         let record = self.record();
-        let remove = async || {
-            self.shared.check_folders()?;
-            disks::remove(&self.unshared_disks(&record));
-            self.remove_files(&record).await
-        };
-        while let Err(status) = remove().await {
+        let reason = format!("it has moved to node {}", migration.node);
+        while let Err(status) = self
+            .remove_files(&record, self.unshared_disks(&record), reason.clone())
+            .await
+        {
             tracing::warn!(machine = %self.id.name, %status, "the files of a machine that has moved cannot be removed yet");
             sleep(RETRY).await;
         }
@@ -317,7 +310,10 @@ impl<H: Hypervisor> Keeper<H> {
         let received = self.try_receive(record, &mut arrival).await;
         drop(place);
         let answered = match received {
-            Ok(()) => arrival.answer(TransferAnswer::Taken).await,
+            Ok(()) => arrival
+                .answer(TransferAnswer::Taken)
+                .await
+                .map(|()| arrival.answers.finish()),
             Err(status) => {
                 tracing::warn!(machine = %self.id.name, %status, "a machine was not received");
                 let why = status.message().to_owned();

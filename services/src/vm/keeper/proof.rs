@@ -33,6 +33,7 @@ pub(crate) struct FaultyDisk {
     /// Name in the image folder. Empty for an overlay.
     pub(crate) image: String,
     pub(crate) file: PathBuf,
+    pub(crate) copy_name: String,
 }
 
 impl<H: Hypervisor> HostState<H> {
@@ -59,7 +60,7 @@ impl<H: Hypervisor> HostState<H> {
     }
 
     pub(crate) fn check_folders(&self) -> Result<()> {
-        self.storage.as_ref().map_or(Ok(()), |it| (it.check)())
+        self.storage.check.as_ref().map_or(Ok(()), |check| check())
     }
 
     /// Marks the files into which the disks of a machine are received. With the marks from `before` the transfer, it checks that they are
@@ -71,7 +72,7 @@ impl<H: Hypervisor> HostState<H> {
         before: Option<&Marks>,
     ) -> Result<Marks> {
         self.check_folders()?;
-        let home = self.home();
+        let home = self.storage.home.clone();
         let disks = places.iter().map(|place| {
             let name = disk_name(
                 place.index as usize,
@@ -93,56 +94,19 @@ impl<H: Hypervisor> HostState<H> {
         })
     }
 
-    /// Refuses to end a process that has the only copy of a disk, because the file was deleted.
-    pub(crate) fn check_stop(&self, record: &Record) -> Result<()> {
-        let Some(process) = record.process.as_ref().filter(|_| self.storage.is_some()) else {
-            return Ok(());
-        };
-        let open = fs::read_dir(format!("/proc/{}/fd", process.pid))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let mut paths = open.filter_map(|it| {
-            Some((
-                it.path(),
-                fs::read_link(it.path())
-                    .ok()?
-                    .to_str()?
-                    .strip_suffix(" (deleted)")
-                    .map(PathBuf::from)?,
-            ))
-        });
-        match paths.find(|(_, path)| {
-            self.inspect(record)
-                .faults
-                .iter()
-                .any(|it| it.file == *path)
-        }) {
-            None => Ok(()),
-            Some((copy, path)) => Err(Status::failed_precondition(format!(
-                "{} has the only copy of its deleted disk {}: pause it and copy {} on its host, and then stop it with --force",
-                record.name,
-                path.display(),
-                copy.display()
-            ))),
-        }
-    }
-
-    fn home(&self) -> String {
-        self.storage
-            .as_ref()
-            .map(|it| it.home.clone())
-            .unwrap_or_default()
-    }
-
-    /// Looks at the files of a machine. Without `HostConfig::verified_storage`, it only finds missing overlays.
+    /// Looks at the files of a machine.
     pub(crate) fn inspect(&self, record: &Record) -> Findings {
         let Some(id) = record.id().ok().filter(|_| is_owned(record)) else {
             return Findings::default();
         };
         let (found, mut faults) = (self.hypervisor.own_disks(&id, &record.spec), Vec::new());
+        let unproven = self
+            .hypervisor
+            .folder_of(&id)
+            .and_then(|it| fs::read_to_string(it.join(UNPROVEN)).ok())
+            .unwrap_or_default();
         let mut marks = Marks {
-            home: self.home(),
+            home: self.storage.home.clone(),
             disks: Vec::new(),
         };
         for (index, disk) in record
@@ -164,7 +128,9 @@ impl<H: Hypervisor> HostState<H> {
                         .unwrap_or_default()
                         .join(format!("disk{index}.qcow2")),
                 ),
-                Some(_) if self.storage.is_none() => continue,
+                Some(own) if own.file.exists() && unproven.lines().any(|it| it == disk.image) => {
+                    (Fault::Replaced, own.file.clone())
+                }
                 Some(own) => match sight(name, &own.file, record.process.is_some())
                     .map(|it| it.recognise(known))
                 {
@@ -182,10 +148,11 @@ impl<H: Hypervisor> HostState<H> {
                 fault,
                 image: disk.image.clone(),
                 file,
+                copy_name: OwnDisk::copy_name(index, disk),
             });
         }
         let has_changed =
-            marks != record.marks && self.storage.is_some() && !marks.disks.is_empty();
+            marks != record.marks && (record.life.is_active() || !marks.disks.is_empty());
         Findings {
             faults,
             marks: has_changed.then_some(marks),
@@ -199,7 +166,7 @@ impl fmt::Display for FaultyDisk {
         match self.fault {
             Fault::Missing => write!(
                 f,
-                "its disk {file} is missing: mount the disk of the node or restore the file from a backup, or delete the machine"
+                "its disk {file} is missing: mount the disk of the node or bring the file back from `blixard trash ls` or from a backup, or delete the machine"
             ),
             Fault::Replaced => write!(
                 f,
@@ -208,6 +175,10 @@ impl fmt::Display for FaultyDisk {
         }
     }
 }
+
+/// Name of a file in the folder of a machine that a restore has written. Each line names a disk that
+/// the restore has neither placed nor recognised.
+pub(crate) const UNPROVEN: &str = "unproven";
 
 /// Returns whether the disks of a machine must be at their paths.
 fn is_owned(record: &Record) -> bool {

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use blixard_rpc::{Result, Status};
+use blixard_rpc::{Code, Result, Status};
 
 use super::{health::HealthChecks, host_state::SnapshotJob, task::Keeper};
+use crate::disk_space::check_room;
 use crate::vm::{
     api::{DesiredState, VmState},
     backend::{Guest, GuestEvent, GuestState, Hypervisor, SnapshotWork},
-    records::{ChangeRequest, Record},
+    records::{ChangeRequest, Record, blocking},
 };
 
 impl<H: Hypervisor> Keeper<H> {
@@ -47,6 +48,9 @@ impl<H: Hypervisor> Keeper<H> {
         let runs = matches!(life.state, VmState::Running | VmState::Paused)
             && matches!(life.desired, DesiredState::Running | DesiredState::Paused);
         let is_stopped = !life.is_active() && life.desired != DesiredState::Deleted;
+        if !request.change.purge && (is_stopped || runs && self.guest.is_some()) {
+            self.keep_disks(&record, snapshot, work).await?;
+        }
         let worked = if is_stopped {
             self.work_without_guest(&record, snapshot, work).await
         } else if runs && self.guest.is_some() {
@@ -71,6 +75,56 @@ impl<H: Hypervisor> Keeper<H> {
             }
         }
         worked
+    }
+
+    /// Puts a copy of the disks into the trash, if the work would discard data.
+    async fn keep_disks(
+        &mut self,
+        record: &Arc<Record>,
+        snapshot: &str,
+        work: SnapshotWork,
+    ) -> Result<()> {
+        let reason = match work {
+            SnapshotWork::Restore => format!("it has returned to its snapshot {snapshot}"),
+            SnapshotWork::Create | SnapshotWork::Delete => {
+                format!("its snapshot {snapshot} was deleted")
+            }
+        };
+        let (shared, kept) = (self.shared.clone(), Arc::clone(record));
+        let draft = blocking(move || shared.draft(&kept, reason, false)).await??;
+        let hypervisor = &self.shared.hypervisor;
+        let disks = hypervisor.own_disks(&self.id, &record.spec);
+        let needed_bytes = disks
+            .iter()
+            .filter_map(|it| Some(it.offer(false).ok()?.data_bytes))
+            .sum();
+        let refused = |status: Status| match status.code() {
+            Code::ResourceExhausted => Status::resource_exhausted(format!(
+                "{}, or keep no copy with `--purge`",
+                status.message()
+            )),
+            _ => status,
+        };
+        if work != SnapshotWork::Create {
+            check_room(
+                draft.folder(),
+                "a copy of its disks",
+                needed_bytes,
+                self.shared.keep_free_bytes,
+            )
+            .map_err(refused)?;
+        }
+        let copied = hypervisor.keep_disks(
+            &self.id,
+            &record.spec,
+            self.guest.as_mut(),
+            (snapshot, work),
+            draft.folder(),
+        );
+        if copied.await.map_err(refused)? {
+            blocking(move || draft.commit()).await??;
+        }
+        Ok(())
     }
 
     async fn work_without_guest(
@@ -110,7 +164,8 @@ impl<H: Hypervisor> Keeper<H> {
             _ = record_rx.wait_for(to_stop) => None,
         };
         // Discard the results of health checks from this time, because the guest was paused.
-        self.health_checks = HealthChecks::new();
+        self.health_checks =
+            HealthChecks::new().with_exceptions(Arc::clone(&self.shared.health_check_addresses));
         if let Some(guest) = &mut self.guest
             && (worked.is_some() || work == SnapshotWork::Restore)
         {

@@ -1,6 +1,7 @@
 //! [`Keeper`]: the task that supervises one machine.
 
 use std::{
+    path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -8,6 +9,7 @@ use std::{
 use blixard_rpc::{Result, Status};
 use tokio::{
     sync::mpsc,
+    task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
@@ -18,10 +20,11 @@ use super::{
     host_state::{DiskJob, HostState},
     timers::Timers,
 };
+use crate::loss;
 use crate::vm::{
     api::{Cause, DesiredState, Reason, VmHealth, VmState},
     backend::{Guest, GuestEvent, GuestState, Hypervisor, MachineId, next},
-    machine::{Action, Observation, QUIT_TIME, StopPhase, StopPlan, delay},
+    machine::{Action, Observation, PRESS_INTERVAL, QUIT_TIME, StopPhase, StopPlan, delay},
     records::{Record, RecordReceiver, blocking},
 };
 
@@ -39,6 +42,14 @@ pub(crate) struct Keeper<H: Hypervisor> {
     pub(crate) health_checks: HealthChecks,
     disk_jobs: mpsc::Receiver<DiskJob>,
     pub(crate) backup: Option<RunningBackup>,
+    /// Task that returns the files of the base images that the process should read.
+    pub(super) bases: JoinSet<Vec<(usize, PathBuf)>>,
+    /// Whether the files of the current process are kept.
+    is_holding: bool,
+    /// Whether the disks of the machine are in the trash, so that they can be deleted.
+    pub(super) is_set_aside: bool,
+    /// Time at which the power button was pressed last.
+    pressed: Instant,
 }
 
 impl<H: Hypervisor> Keeper<H> {
@@ -57,6 +68,10 @@ impl<H: Hypervisor> Keeper<H> {
             health_checks: HealthChecks::new().with_exceptions(exceptions),
             disk_jobs,
             backup: None,
+            bases: JoinSet::new(),
+            is_holding: false,
+            is_set_aside: false,
+            pressed: Instant::now(),
         })
     }
 
@@ -65,6 +80,7 @@ impl<H: Hypervisor> Keeper<H> {
         while !self.adopt().await {
             sleep(RETRY).await;
         }
+        self.rest_if_copied().await;
         let mut noted = None;
         // Run until the machine is gone or the records are closed.
         while self.record_rx.has_changed().is_ok() {
@@ -73,6 +89,7 @@ impl<H: Hypervisor> Keeper<H> {
                 // A disk that hangs must not keep the machine from stopping.
                 let _ = timeout(5 * RETRY, self.note_files()).await;
             }
+            self.keep_files().await;
             let record = Arc::clone(&self.record_rx.borrow_and_update());
             if record.version != version {
                 continue;
@@ -93,6 +110,7 @@ impl<H: Hypervisor> Keeper<H> {
                     DiskJob::Backup(job) => self.begin_backup(job).await,
                 },
                 () = next_check(self.backup.as_mut()) => self.check_backup().await,
+                Some(Ok(bases)) = self.bases.join_next() => self.use_bases(bases).await,
                 () = sleep(wake) => {}
             }
         }
@@ -139,7 +157,10 @@ impl<H: Hypervisor> Keeper<H> {
                 if record.life.was_never_here() {
                     self.remove_partial_disks(record);
                 }
-                match self.remove_files(record).await {
+                match self
+                    .remove_files(record, Vec::new(), "it was deleted".to_owned())
+                    .await
+                {
                     Ok(()) => {
                         self.shared.records.remove(record).await;
                         return None;
@@ -163,6 +184,15 @@ impl<H: Hypervisor> Keeper<H> {
             Some(Action::Launch) | None => {}
         }
         if let Some(reason) = health_failure(record, &self.health_checks) {
+            let action = loss::Action::EndGuest(record.name.clone());
+            if let Err(status) = self
+                .shared
+                .check_lossless(action, record, "see `blixard node status`")
+                .await
+            {
+                tracing::warn!(machine = %self.id.name, %status, "an unhealthy machine is not restarted");
+                return Some(30 * RETRY);
+            }
             tracing::info!(machine = %self.id.name, ?reason, "a machine is restarted because its health checks failed");
             // The state may have changed in the meantime, for example by a stop. The guest then keeps the grace period of that stop.
             if self.observe_change(Observation::Ended(reason)).await {
@@ -215,6 +245,7 @@ impl<H: Hypervisor> Keeper<H> {
             Ok(guest) => {
                 // Record the process before the guest runs.
                 self.take(guest).await;
+                self.keep_files().await;
                 // The process has opened its disks by their paths, which may have changed since the first proof.
                 match (self.prove().await, &mut self.guest) {
                     (Ok(()), Some(guest)) => guest.resume().await,
@@ -238,7 +269,8 @@ impl<H: Hypervisor> Keeper<H> {
     pub(crate) async fn start_after_reboot(&self, reason: &Reason) -> bool {
         let (record, shared) = (self.record(), &self.shared);
         let process = record.process.as_ref();
-        let has_rebooted = process.is_some_and(|it| shared.hypervisor.has_rebooted_since(it));
+        let has_rebooted =
+            process.is_some_and(|it| shared.hypervisor.has_rebooted_since(it)) && !self.is_copied();
         if has_rebooted {
             shared
                 .records
@@ -253,16 +285,22 @@ impl<H: Hypervisor> Keeper<H> {
         self.shared.prove(&self.record()).await
     }
 
-    /// Removes the folder of the machine. While that folder is not mounted, its absence would pass for a success.
-    pub(super) async fn remove_files(&self, record: &Record) -> Result<()> {
-        self.shared.check_folders()?;
-        self.shared.hypervisor.remove(&self.id, &record.spec).await
+    /// Keeps the files of a new process, as soon as they have their final paths.
+    async fn keep_files(&mut self) {
+        if self.guest.is_some()
+            && !self.is_holding
+            && self.record().life.action() != Some(Action::Receive)
+        {
+            self.is_holding = true;
+            // A disk that hangs must not keep the machine from stopping.
+            let _ = timeout(5 * RETRY, self.hold_files()).await;
+            self.await_bases();
+        }
     }
 
     /// Updates the marks of the disks, and the description beside them.
     async fn note_files(&self) {
-        if self.shared.storage.is_some()
-            && self.prove().await.is_ok()
+        if self.prove().await.is_ok()
             && let Some(folder) = self.shared.hypervisor.folder_of(&self.id)
         {
             let record = self.record();
@@ -311,9 +349,23 @@ impl<H: Hypervisor> Keeper<H> {
             self.observe(Observation::Gone(Reason::default())).await;
             return None;
         };
-        if self.stopped != Some((plan, phase)) {
+        if phase == StopPhase::GiveUp {
+            let state = guest.state().await;
+            self.observe(Observation::NotStopped(plan)).await;
+            // The events of a machine that is stopping were not recorded.
+            match state {
+                GuestState::Ended(reason) => self.handle_event(GuestEvent::Ended(reason)).await,
+                GuestState::Paused(why) => self.observe(Observation::Paused(why)).await,
+                GuestState::Unreachable(why) => self.observe(Observation::Unreachable(why)).await,
+                GuestState::Running | GuestState::Prelaunch => {}
+            }
+            return None;
+        }
+        let is_due = phase == StopPhase::PowerButton && self.pressed.elapsed() >= PRESS_INTERVAL;
+        if self.stopped != Some((plan, phase)) || is_due {
+            self.pressed = Instant::now();
             let told = match phase {
-                StopPhase::PowerButton => {
+                StopPhase::PowerButton | StopPhase::GiveUp => {
                     // A paused guest does not react to the power button.
                     match guest.resume().await {
                         Ok(()) => guest.power_button().await,
@@ -334,7 +386,7 @@ impl<H: Hypervisor> Keeper<H> {
             }
             self.stopped = Some((plan, phase));
         }
-        Some(next.unwrap_or(IDLE))
+        Some(next.map_or(IDLE, |it| it.min(PRESS_INTERVAL)))
     }
 
     pub(crate) async fn handle_event(&mut self, event: GuestEvent) {
@@ -447,8 +499,14 @@ impl<H: Hypervisor> Keeper<H> {
 
     async fn forget(&mut self) {
         self.backup = None;
+        self.bases.abort_all();
         if let Some(guest) = self.guest.take() {
             guest.console().close();
+        }
+        if std::mem::take(&mut self.is_holding)
+            && let Err(status) = self.release_files().await
+        {
+            tracing::error!(machine = %self.id.name, %status, "a deleted file of a machine exists only as long as this daemon runs");
         }
         self.shared.consoles.set(&self.id.uuid.to_string(), None);
         self.stopped = None;

@@ -99,6 +99,7 @@ mod tests {
             let plan = StopPlan {
                 began: recorded,
                 grace: 30 * SECOND,
+                gives_up: false,
             };
             for (passed, recovery, recovered, phase) in [
                 (0, 10, 20, (StopPhase::PowerButton, Some(30 * SECOND))),

@@ -97,10 +97,12 @@ impl Life {
         let before = self.clone();
         match request {
             Request::Start => self.start(now)?,
-            Request::Stop(grace) => self.stop(grace, now)?,
+            Request::ShutDown => self.stop(None, now)?,
+            Request::Stop(grace) => self.stop(Some(grace), now)?,
             Request::Pause => self.pause()?,
             Request::Resume => self.resume()?,
-            Request::Restart(grace) => self.restart(grace, now)?,
+            Request::Reboot => self.restart(None, now)?,
+            Request::Restart(grace) => self.restart(Some(grace), now)?,
             Request::Delete { force } => self.delete(force, now)?,
         }
         Ok(*self != before)
@@ -125,7 +127,7 @@ impl Life {
         }
     }
 
-    fn stop(&mut self, grace: Duration, now: SystemTime) -> Result<()> {
+    fn stop(&mut self, grace: Option<Duration>, now: SystemTime) -> Result<()> {
         if self.desired == Deleted {
             return self.refuse_otherwise();
         }
@@ -175,7 +177,7 @@ impl Life {
         }
     }
 
-    fn restart(&mut self, grace: Duration, now: SystemTime) -> Result<()> {
+    fn restart(&mut self, grace: Option<Duration>, now: SystemTime) -> Result<()> {
         match (self.state, self.desired) {
             (Stopping, DesiredState::Running) => {
                 self.plan(grace, now);
@@ -190,7 +192,7 @@ impl Life {
             (Starting, _) => refuse("is starting already"),
             (Created | Stopped | Failed, _) => refuse("does not run: start it"),
             (VmState::Unspecified, _) => refuse(
-                "does not answer: stop it, which kills its process if necessary, and start it",
+                "does not answer: stop it with force, which kills its process if necessary, and start it",
             ),
             _ => self.refuse_otherwise(),
         }
@@ -212,7 +214,7 @@ impl Life {
             }
             state => {
                 self.desired = Deleted;
-                self.plan(Duration::ZERO, now);
+                self.plan(Some(Duration::ZERO), now);
                 if !matches!(state, Starting | Stopping) {
                     self.go(Stopping, requested(), now);
                 }
@@ -324,7 +326,9 @@ impl Life {
                 ),
             },
             Running | Paused | Starting => refuse("is being stopped: wait until it has stopped"),
-            _ => refuse("does not answer: stop it, which kills its process if necessary"),
+            _ => {
+                refuse("does not answer: stop it with force, which kills its process if necessary")
+            }
         }
     }
 
@@ -409,7 +413,7 @@ impl Life {
                 if self.desired != Deleted {
                     self.desired = DesiredState::Stopped;
                 }
-                self.plan(Duration::ZERO, now);
+                self.plan(Some(Duration::ZERO), now);
                 self.go(Stopping, Some(reason), now);
             }
             (Observation::Gone(reason), Stopping) => {
@@ -425,6 +429,23 @@ impl Life {
                 self.go(Stopped, Some(reason), now);
             }
             (Observation::Ended(_), Stopping) => {}
+            (Observation::NotStopped(plan), Stopping)
+                if self.stop == Some(plan) && plan.gives_up =>
+            {
+                self.desired = DesiredState::Running;
+                let message = format!(
+                    "its guest has not powered off within {:?}, and keeps running: repeat the request, or let the node switch it off with `--grace TIME` or `--force`",
+                    plan.grace
+                );
+                self.go(
+                    Running,
+                    Some(Reason {
+                        cause: Cause::Unspecified,
+                        message,
+                    }),
+                    now,
+                );
+            }
             (Observation::Ended(reason) | Observation::Gone(reason), _) if self.is_active() => {
                 self.fail(reason, policy, now);
             }
@@ -458,7 +479,7 @@ impl Life {
         match (self.state, self.desired) {
             (Running | Paused | VmState::Unspecified, DesiredState::Stopped | Deleted) => {
                 if self.stop.is_none() {
-                    self.plan(DEFAULT_GRACE, now);
+                    self.plan(None, now);
                 }
                 self.go(Stopping, requested(), now);
             }
@@ -503,11 +524,15 @@ impl Life {
             .and_then(|delay| now.checked_add(delay));
     }
 
-    /// Plans a stop. An existing plan is only replaced if the new one ends sooner.
-    pub(super) fn plan(&mut self, grace: Duration, now: SystemTime) {
-        let grace = grace.min(MAX_GRACE);
-        let ends = |plan: StopPlan| plan.began + plan.grace;
-        let plan = StopPlan { began: now, grace };
+    /// Plans a stop. Only a plan with a grace period switches the guest off. An existing plan is only
+    /// replaced if the new one switches the guest off sooner.
+    pub(super) fn plan(&mut self, grace: Option<Duration>, now: SystemTime) {
+        let ends = |plan: StopPlan| (plan.gives_up, plan.began + plan.grace);
+        let plan = StopPlan {
+            began: now,
+            grace: grace.unwrap_or(DEFAULT_GRACE).min(MAX_GRACE),
+            gives_up: grace.is_none(),
+        };
         if self.stop.is_none_or(|before| ends(plan) < ends(before)) {
             self.stop = Some(plan);
         }

@@ -26,4 +26,4 @@ mod tests;
 pub use life::Life;
 pub use recovery::delay;
 pub use step::{Action, Observation, Request, STEPS};
-pub use stop::{DEFAULT_GRACE, MAX_GRACE, QUIT_TIME, StopPhase, StopPlan};
+pub use stop::{DEFAULT_GRACE, MAX_GRACE, PRESS_INTERVAL, QUIT_TIME, StopPhase, StopPlan};

@@ -11,7 +11,7 @@ use crate::vm::api::{
 };
 
 /// All transitions between two states. `None` means that the machine is gone.
-pub const STEPS: [(VmState, Option<VmState>); 34] = {
+pub const STEPS: [(VmState, Option<VmState>); 35] = {
     const UNKNOWN: VmState = VmState::Unspecified;
     [
         (Created, Some(Starting)),
@@ -28,6 +28,7 @@ pub const STEPS: [(VmState, Option<VmState>); 34] = {
         (Paused, Some(Stopping)),
         (Paused, Some(Failed)),
         (Paused, Some(UNKNOWN)),
+        (Stopping, Some(Running)),
         (Stopping, Some(Stopped)),
         (Stopping, Some(Failed)),
         (Stopped, Some(Starting)),
@@ -56,13 +57,17 @@ pub const STEPS: [(VmState, Option<VmState>); 34] = {
 pub enum Request {
     /// Start the machine.
     Start,
-    /// Stop the machine, with this grace period.
+    /// Ask the guest to power itself off. If it does not, it keeps running.
+    ShutDown,
+    /// Stop the machine, and switch it off after this grace period.
     Stop(Duration),
     /// Pause the machine.
     Pause,
     /// Resume the machine.
     Resume,
-    /// Stop the machine, with this grace period, and start it again.
+    /// Like `ShutDown`, and start the machine again.
+    Reboot,
+    /// Like `Stop`, and start the machine again.
     Restart(Duration),
     /// Delete the machine.
     Delete {
@@ -84,6 +89,8 @@ pub enum Observation {
     Gone(Reason),
     /// The process exists but does not answer.
     Unreachable(String),
+    /// The guest has not powered itself off within the time of this plan.
+    NotStopped(StopPlan),
     /// The machine has run long enough to count as recovered.
     Well,
     /// The delay before the automatic restart is over.

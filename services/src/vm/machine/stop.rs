@@ -6,6 +6,9 @@ use blixard_rpc::message;
 
 /// Default grace period: the time that a guest has to power itself off.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(30);
+/// Interval at which the power button is pressed again, because a guest that boots ignores it.
+pub const PRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Maximum grace period.
 pub const MAX_GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time that a process has to end after it was told to quit. After that, it is killed.
@@ -19,6 +22,9 @@ pub struct StopPlan {
     pub began: SystemTime,
     /// Time that the guest has to power itself off.
     pub grace: Duration,
+    /// Whether a guest that has not powered itself off in time keeps running.
+    #[empty_if_missing]
+    pub gives_up: bool,
 }
 
 /// Phase of a stop.
@@ -26,6 +32,8 @@ pub struct StopPlan {
 pub enum StopPhase {
     /// The power button was pressed, and the guest has time to power itself off.
     PowerButton,
+    /// The time is over, and the guest keeps running.
+    GiveUp,
     /// The process is told to quit.
     Quit,
     /// The process is killed.
@@ -44,6 +52,9 @@ impl StopPlan {
             .filter(|left| !left.is_zero())
         {
             return (StopPhase::PowerButton, Some(left));
+        }
+        if self.gives_up {
+            return (StopPhase::GiveUp, None);
         }
         match (self.grace + QUIT_TIME)
             .checked_sub(passed)

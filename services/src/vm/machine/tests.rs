@@ -42,7 +42,7 @@ fn life(state: VmState, desired: DesiredState) -> Life {
     life.state = state;
     life.desired = desired;
     if state == Stopping {
-        life.plan(GRACE, at(0));
+        life.plan(Some(GRACE), at(0));
     }
     life
 }
@@ -314,6 +314,7 @@ fn a_stop_has_phases() {
     let plan = StopPlan {
         began: at(10),
         grace: GRACE,
+        gives_up: false,
     };
     let quit = QUIT_TIME;
     assert_eq!(plan.phase(at(10)), (StopPhase::PowerButton, Some(GRACE)));
@@ -327,8 +328,27 @@ fn a_stop_has_phases() {
     let now = StopPlan {
         began: at(10),
         grace: Duration::ZERO,
+        gives_up: false,
     };
     assert_eq!(now.phase(at(10)), (StopPhase::Quit, Some(quit)));
+}
+
+#[test]
+fn only_a_grace_period_switches_a_guest_off() {
+    for request in [Request::ShutDown, Request::Reboot] {
+        let mut life = life(Running, DesiredState::Running);
+        life.request(request, at(0)).unwrap();
+        let plan = life.stop.unwrap();
+        assert_eq!(plan.phase(at(9999)), (StopPhase::GiveUp, None));
+        let mut forced = life.clone();
+        assert!(life.observe(Observation::NotStopped(plan), None, at(30)));
+        assert_eq!(
+            (life.state, life.desired, life.stop),
+            (Running, DesiredState::Running, None)
+        );
+        forced.request(Request::Stop(100 * GRACE), at(1)).unwrap();
+        assert!(!forced.observe(Observation::NotStopped(plan), None, at(30)));
+    }
 }
 
 #[test]

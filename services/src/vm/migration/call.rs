@@ -34,7 +34,7 @@ pub(crate) struct Call {
 impl Call {
     /// Offers a machine, and waits until the other node is ready to receive it.
     pub(crate) async fn offer(vms: &VmsClient, offer: TransferOffer) -> Result<Self> {
-        let (parts, requests) = Streaming::channel(PARTS_QUEUED);
+        let (parts, requests) = Streaming::strict_channel(PARTS_QUEUED);
         let part = TransferPart::Offer(offer);
         parts.send(ReceiveRequest { part }).await?;
         let late = |_| {

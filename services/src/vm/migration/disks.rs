@@ -15,12 +15,11 @@ use rustix::fs::SeekFrom;
 use tokio::sync::mpsc;
 
 use crate::{
-    disk::header_of_qcow2,
-    disk_space::{self, free_bytes},
-    redb_recovery,
+    disk::{header_of_qcow2, next_place},
+    disk_space, redb_recovery,
     vm::{
         api::{DiskFormat, TransferDisk, TransferPart},
-        backend::{OwnDisk, next_place},
+        backend::OwnDisk,
     },
 };
 
@@ -331,16 +330,8 @@ pub(crate) fn remove(disks: &[OwnDisk]) {
 }
 
 fn has_room(path: &Path, bytes: u64, keep_free_bytes: u64) -> Result<()> {
-    let free = free_bytes(path.parent().unwrap_or(path))?;
-    if bytes.saturating_add(keep_free_bytes) <= free {
-        return Ok(());
-    }
-    Err(Status::resource_exhausted(format!(
-        "its disks need {} MiB on the receiving node, but of the {} MiB that are free there, {} MiB must stay free: make room",
-        bytes >> 20,
-        free >> 20,
-        keep_free_bytes >> 20
-    )))
+    let what = "the machine on the receiving node";
+    disk_space::check_room(path.parent().unwrap_or(path), what, bytes, keep_free_bytes)
 }
 
 fn not_written(path: &Path, error: &io::Error) -> Status {

@@ -18,7 +18,7 @@ pub(crate) struct Tunnel {
 impl Tunnel {
     /// Opens the call. The hypervisor of the other node is connected when this returns.
     pub(crate) async fn begin(vms: &VmsClient, name: String, migration: String) -> Result<Self> {
-        let (say, said) = Streaming::channel(QUEUED);
+        let (say, said) = Streaming::strict_channel(QUEUED);
         let first = CarryRequest {
             name,
             migration,
@@ -63,7 +63,8 @@ async fn read<W: AsyncRead, A: Send>(
         let mut data = BytesMut::with_capacity(DATA_BYTES);
         match from.read_buf(&mut data).await {
             Ok(1..) if say.send(part(data.freeze())).await.is_ok() => {}
-            // The other end sees the end of the stream as well, and handles it.
+            Ok(0) => return say.finish(),
+            // The other end sees that the stream is incomplete, and handles it.
             _ => return,
         }
     }

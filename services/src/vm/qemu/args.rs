@@ -14,11 +14,12 @@ use super::{
     config::Accelerator,
     cpu,
     disk::{Bases, base, image, writable},
+    nat,
     system::{CONSOLE_LOG, memory_bytes, socket},
 };
 use crate::vm::{
     api::{DiskFormat, Hardware, Network, ResetPolicy, VmSpec},
-    backend::{MachineId, OwnDisk, is_own_file},
+    backend::{MachineId, OwnDisk, is_own_file, slots},
 };
 
 /// Option whose value identifies the process of a machine.
@@ -184,7 +185,7 @@ pub(crate) fn of(
     add(&["-chardev", &format!("{console},{log}")]);
     add(&["-serial", "chardev:console"]);
     add(&["-device", "pvpanic"]);
-    add(&["-device", "virtio-serial-pci"]);
+    add(&["-device", "virtio-serial-pci,addr=1"]);
     add(&["-chardev", &listens("agent", socket::AGENT)]);
     add(&[
         "-device",
@@ -201,6 +202,8 @@ pub(crate) fn of(
     // After the guest has ended, the process stays until the daemon has asked for the reason.
     let action = format!("reboot={reset},shutdown=pause,panic=pause");
     add(&["-action", &action]);
+    let slots = slots::of(spec, hardware);
+    let card = format!("virtio-net-pci,addr={:x}", slots[spec.disks.len()]);
     for (index, disk) in spec.disks.iter().enumerate() {
         let comes = come
             .into_iter()
@@ -218,17 +221,19 @@ pub(crate) fn of(
         })?;
         let node = base::node(index, disk, path);
         add(&["-blockdev", &node.to_string()]);
-        add(&["-device", &format!("virtio-blk-pci,drive=disk{index}")]);
+        add(&[
+            "-device",
+            &format!("virtio-blk-pci,drive=disk{index},addr={:x}", slots[index]),
+        ]);
     }
     let has_nat = hardware.network == Network::Nat;
     if hardware.network == Network::Bridge {
         add(&[NETWORK, &format!("{TAP},ifname={tap}")]);
         add(&[
             "-device",
-            &format!("virtio-net-pci,netdev=net0,mac={}", hardware.mac_address),
+            &format!("{card},netdev=net0,mac={}", hardware.mac_address),
         ]);
     } else if has_nat || !spec.ports.is_empty() {
-        // Without `restrict`, the guest reaches every service on the loopback interface of the node.
         let mut network = if has_nat {
             NAT
         } else {
@@ -243,7 +248,11 @@ pub(crate) fn of(
             ));
         }
         add(&[NETWORK, &network]);
-        add(&["-device", "virtio-net-pci,netdev=net0"]);
+        for option in nat::OPTIONS.iter().filter(|_| has_nat) {
+            add(&[NETWORK, option]);
+        }
+        let behind = if has_nat { nat::CARD } else { "net0" };
+        add(&["-device", &format!("{card},netdev={behind}")]);
     }
     if let Some(kernel) = &spec.kernel {
         arguments.push("-kernel".into());
@@ -276,14 +285,7 @@ pub(crate) fn named(spec: &VmSpec, images: &Path) -> Vec<PathBuf> {
 
 /// Returns the names and paths of all files that a machine only reads: its kernel, its initrd and its read-only disks.
 pub(crate) fn files(spec: &VmSpec, images: &Path) -> Result<Vec<(String, PathBuf)>> {
-    let kernel = spec.kernel.iter();
-    let booted = kernel.flat_map(|kernel| [&kernel.kernel, &kernel.initrd]);
-    let booted = booted.filter(|name| !name.is_empty());
-    // Base images are identified by their hash, so they need no comparison.
-    let disks = spec.disks.iter();
-    let disks = disks.filter(|disk| disk.read_only && disk.base.is_empty());
-    let names = booted.chain(disks.map(|disk| &disk.image));
-    names
+    spec.read_files()
         .map(|name| Ok((name.clone(), image::find(images, name)?)))
         .collect()
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use blixard_rpc::{Result, Status, status::OneLine};
+use command_fds::CommandFdExt as _;
 use tokio::{
     net::UnixStream,
     sync::Mutex,
@@ -19,23 +20,25 @@ use tokio::{
 };
 use uuid::Uuid;
 
+use super::origin::Origin;
 use super::{
     args,
     config::{Accelerator, QemuConfig},
     cpu,
-    disk::{Bases, WritableDisks, copy, image, saved},
+    disk::{Bases, WritableDisks, image, saved},
     guest::{ConnectError, Form, ProcessInfo, QemuGuest},
     machine_types::MachineTypes,
-    network,
+    nat, network,
     probe::{self, KvmDevice},
     snapshot::{self, Disks},
     system::{
-        LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id, failed_in, memory_bytes,
-        private_command, process, remove_file, socket,
+        CONSOLE_LOG, LOADING, LOG, Limit, Limits, Process, SHELL, append_to_file, boot_id,
+        failed_in, memory_bytes, private_command, process, remove_file, socket,
     },
     traces::{OWNER, Survivors},
 };
 use crate::{
+    disk,
     disk_space::free_bytes,
     redb_recovery,
     vm::{
@@ -45,6 +48,7 @@ use crate::{
         },
         backend::{
             Adoption, Guest, GuestEvent, Heard, Hypervisor, MachineId, OwnDisk, SnapshotWork,
+            copy_all,
         },
     },
 };
@@ -59,7 +63,7 @@ pub struct Qemu {
     /// Whether a test guest has run since the last failure.
     ran: AtomicBool,
     limits: Limits,
-    survivors: Survivors,
+    pub(super) survivors: Survivors,
 }
 
 impl Qemu {
@@ -238,7 +242,15 @@ impl Qemu {
         if hardware.network == Network::Bridge {
             network::attach(&tap, hardware).await?;
         }
+        let sockets = match hardware.network {
+            Network::Nat => {
+                nat::sockets().map_err(failed_in(&folder, "cannot filter the network of"))?
+            }
+            _ => Vec::new(),
+        };
         let spawned = private_command(&self.config.binary)
+.fd_mappings(sockets)
+.map_err(|error| Status::internal(error.to_string()))?
             .args(arguments)
             .env(OWNER, &self.config.run)
             // The paths of the sockets are relative to this folder, because the operating system limits their length.
@@ -287,7 +299,7 @@ impl Qemu {
         }
     }
 
-    async fn find(
+    async fn search(
         &self,
         id: &MachineId,
         spec: &VmSpec,
@@ -456,6 +468,21 @@ impl Hypervisor for Qemu {
         Some(self.folder(id.uuid))
     }
 
+    fn is_note(&self, file: &Path) -> bool {
+        let mut names = [LOCK, LOG, CONSOLE_LOG].iter().chain(&MARKS);
+        names.any(|name| file.ends_with(name)) || Origin::is_note(file)
+    }
+
+    fn marks_in(&self, folder: &Path) -> Vec<&'static str> {
+        let mut marks = Vec::from(MARKS);
+        marks.retain(|name| folder.join(name).exists());
+        // This mark applies only while it is a second name of the log.
+        if marks.contains(&LOADING) && folder.join(LOG).exists() {
+            marks.push(LOG);
+        }
+        marks
+    }
+
     fn traces(&self) -> Result<Vec<(MachineId, Option<VmProcess>)>> {
         let mut all = Vec::from_iter(
             self.survivors
@@ -547,6 +574,10 @@ impl Hypervisor for Qemu {
         self.own(id).disks(spec)
     }
 
+    fn find(&self, name: &str) -> Result<PathBuf> {
+        image::find(&self.config.images, name)
+    }
+
     fn named(&self, spec: &VmSpec) -> Vec<PathBuf> {
         args::named(spec, &self.config.images)
     }
@@ -596,6 +627,47 @@ impl Hypervisor for Qemu {
         disks.work(spec, name, work, guest).await
     }
 
+    async fn keep_disks(
+        &self,
+        id: &MachineId,
+        spec: &VmSpec,
+        guest: Option<&mut QemuGuest>,
+        work: (&str, SnapshotWork),
+        copies: &Path,
+    ) -> Result<bool> {
+        let folder = self.folder(id.uuid);
+        let disks = self.disks(spec, &folder, &self.limits.changes)?;
+        disks
+            .keep(self.own(id).disks(spec), spec, guest, work, copies)
+            .await
+    }
+
+    fn open_files(&self, _: &MachineId, _: &VmSpec, process: &VmProcess) -> Vec<(PathBuf, File)> {
+        // QEMU also has its lock and its logs open, and files of the kernel.
+        let is_disk = |path: &Path| match path.strip_prefix(&self.config.run) {
+            Ok(own) => own.extension().is_some_and(|it| it == "qcow2"),
+            Err(_) => {
+                !["/proc", "/sys"].iter().any(|it| path.starts_with(it))
+                    && !path.to_string_lossy().starts_with("/memfd:")
+            }
+        };
+        let mut files = process::open_files(process);
+        files.retain(|it| is_disk(&it.0));
+        files
+    }
+
+    async fn bases(&self, spec: &VmSpec) -> Result<Vec<(usize, PathBuf)>> {
+        let bases = Bases::of(spec, self.config.bases.as_ref()).await?;
+        let based = spec
+            .disks
+            .iter()
+            .enumerate()
+            .filter(|it| !it.1.base.is_empty());
+        based
+            .map(|(index, disk)| Ok((index, bases.file(disk, &self.config.images)?)))
+            .collect()
+    }
+
     async fn back_up(
         &self,
         id: &MachineId,
@@ -603,29 +675,18 @@ impl Hypervisor for Qemu {
         folder: &Path,
         is_awaited: impl Fn() -> bool + Send + 'static,
     ) -> Result<()> {
-        let own = self.folder(id.uuid);
-        let disks = self.own(id).disks(spec).into_iter();
-        let mut files: Vec<PathBuf> = disks
-            .map(|disk| disk.file)
-            .filter(|file| file.starts_with(&own))
-            .collect();
-        if files.is_empty() {
+        let mut disks = self.own(id).disks(spec);
+        // The backup names a disk that it lacks.
+        disks.retain(|it| it.file.exists());
+        if disks.is_empty() {
             return Ok(());
         }
-        let alone = self.alone(id).await?;
-        let restoring = own.join(snapshot::RESTORING);
-        files.extend(restoring.exists().then_some(restoring));
-        let folder = folder.to_owned();
-        let copied = tokio::task::spawn_blocking(move || {
-            let _alone = alone;
-            let mut names = files
-                .iter()
-                .filter_map(|file| Some((file, file.file_name()?)));
-            names.try_for_each(|(file, name)| copy(file, &folder.join(name), &is_awaited))
-        });
-        copied
-            .await
-            .map_err(|error| Status::internal("disks were not copied").with_source(error))?
+        let _alone = self.alone(id).await?;
+        let restoring = self.folder(id.uuid).join(snapshot::RESTORING);
+        if restoring.exists() {
+            disk::copy(&restoring, &folder.join(snapshot::RESTORING), || true)?;
+        }
+        copy_all(disks, spec, folder, is_awaited).await
     }
 
     async fn adopt(
@@ -634,7 +695,7 @@ impl Hypervisor for Qemu {
         spec: &VmSpec,
         recorded: Option<&VmProcess>,
     ) -> Adoption<QemuGuest> {
-        match self.find(id, spec, recorded).await {
+        match self.search(id, spec, recorded).await {
             Ok(mut guest) => {
                 // The previous daemon may have ended during a backup.
                 if guest.answers()
@@ -671,3 +732,6 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 const START_PATIENCE: Duration = Duration::from_secs(30);
 /// Time that a process from a previous daemon has to answer.
 const ADOPT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Files that exist only during the restore of a snapshot, or after its interruption.
+const MARKS: [&str; 3] = [LOADING, snapshot::RESTORING, snapshot::UNDO];

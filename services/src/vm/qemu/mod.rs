@@ -9,7 +9,8 @@
 //!   therefore known even if the daemon was not running at that time.
 //! - All files of a machine lie below one folder, also behind symbolic links. A qcow2 disk that names another file is refused. QEMU is
 //!   told the format of every disk, and opens no backing file that a disk names.
-//! - QEMU runs with `-sandbox on` and cannot start processes. Only guests with NAT or a bridge can reach the network.
+//! - QEMU runs with `-sandbox on` and cannot start processes. Only guests with NAT or a bridge can reach the network,
+//!   and none can reach the loopback interface of the node.
 //! - Only the user of the daemon can access the files and sockets of machines, whatever the umask of the daemon is.
 //! - `Limits` restricts how many other processes run and how many disks are read at the same time. Those that only read end with
 //!   their call. Those that change a disk are completed.
@@ -22,9 +23,11 @@ mod disk;
 mod guest;
 mod hypervisor;
 mod machine_types;
+mod nat;
 mod network;
 mod origin;
 mod probe;
+mod shutdown;
 mod snapshot;
 mod system;
 mod traces;

@@ -5,6 +5,7 @@
 
 use std::{
     fs,
+    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -62,6 +63,19 @@ impl Origin {
         let _ = write_file(&path(folder, &snapshot.name), text.as_bytes());
     }
 
+    /// Returns whether a file is such a note. An operator may give a copy of a disk a similar name.
+    pub(crate) fn is_note(file: &Path) -> bool {
+        let has_name = file
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()));
+        let mut start = [0; FORMAT.len()];
+        has_name
+            && fs::File::open(file)
+                .and_then(|mut file| file.read_exact(&mut start))
+                .is_ok()
+            && start == FORMAT.as_bytes()
+    }
+
     /// Removes the note of a snapshot.
     pub(crate) fn forget(folder: &Path, name: &str) {
         // A note that remains matches no other snapshot.
@@ -103,8 +117,10 @@ fn stamp(snapshot: &Snapshot) -> String {
 }
 
 fn path(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("snapshot-{name}"))
+    folder.join(format!("{PREFIX}{name}"))
 }
+
+const PREFIX: &str = "snapshot-";
 
 /// First line of a note. Notes in another format are ignored.
 const FORMAT: &str = "blixard snapshot note, format 1";

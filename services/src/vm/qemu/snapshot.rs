@@ -14,7 +14,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     process::{Output, Stdio},
     time::{Duration, SystemTime},
@@ -31,10 +31,11 @@ use super::{
     system::{LOADING, LOG, Limit, create_file, not_spawned, remove_file, tail, unprivileged},
 };
 use crate::{
+    disk::qcow2::Qcow2,
     disk_space::{self, not_written},
     vm::{
         api::{DiskFormat, Snapshot, VmSpec},
-        backend::SnapshotWork,
+        backend::{OwnDisk, SnapshotWork, copy_all},
     },
 };
 
@@ -132,11 +133,7 @@ impl<'a> Disks<'a> {
         work: SnapshotWork,
         guest: Option<&mut QemuGuest>,
     ) -> Result<bool> {
-        if name.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(Status::invalid_argument(
-                "the name of a snapshot needs at least one character that is not a digit, because QEMU would take it for an id",
-            ));
-        }
+        check_name(name, work)?;
         if guest.is_none() && was_interrupted(self.folder) {
             self.undo_interrupted().await?;
         }
@@ -148,6 +145,76 @@ impl<'a> Disks<'a> {
             (SnapshotWork::Create, None) => self.create(name).await,
             (SnapshotWork::Restore, None) => self.restore(name).await.map(|()| true),
             (SnapshotWork::Delete, None) => self.delete(name).await,
+        }
+    }
+
+    /// Copies the disks to a folder if the work would discard data. Returns whether it would.
+    pub(crate) async fn keep(
+        &self,
+        files: Vec<OwnDisk>,
+        spec: &VmSpec,
+        guest: Option<&mut QemuGuest>,
+        (name, work): (&str, SnapshotWork),
+        folder: &Path,
+    ) -> Result<bool> {
+        check_name(name, work)?;
+        let discards = match work {
+            // A disk from another machine may have a snapshot with this name.
+            SnapshotWork::Create => self.any_has(name).await? && !self.has(name).await?,
+            SnapshotWork::Restore => self.has(name).await?,
+            SnapshotWork::Delete => self.any_has(name).await?,
+        };
+        if !discards {
+            return Ok(false);
+        }
+        let copy = copy_all(files.clone(), spec, folder, || true);
+        match guest {
+            None => copy.await?,
+            // The current content is about to be replaced, and is only consistent while the guest is paused.
+            Some(guest) if work == SnapshotWork::Restore => {
+                let runs = guest.command("query-status").await?["running"] == true;
+                guest.command("stop").await?;
+                let copied = copy.await;
+                if runs {
+                    guest.command("cont").await?;
+                }
+                copied?;
+            }
+            Some(_) => {
+                copy.await?;
+                for file in &files {
+                    self.return_to(folder.join(file.name_in(spec)), name)
+                        .await?;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Repairs a copy that was made while the guest wrote, and gives it the content of a snapshot.
+    ///
+    /// The tables and the clusters of a snapshot never change, so the copy has them intact. Only the
+    /// current content and the reference counts can be torn. The first is cleared, and the second rebuilt.
+    async fn return_to(&self, path: PathBuf, name: &str) -> Result<()> {
+        let file = Qcow2::open(&path)?;
+        let (at, bytes) = file.first_level()?;
+        File::options()
+            .write(true)
+            .open(&path)?
+            .write_all_at(&vec![0; bytes as usize], at)?;
+        let copy = SnapshotDisk {
+            name: "in the trash".to_owned(),
+            path,
+            node: String::new(),
+        };
+        let repaired = self
+            .limit
+            .complete(&mut self.command(&copy, &["check", "-r", "all"])?)
+            .await;
+        self.result(&copy, repaired)?;
+        match file.snapshots()?.into_iter().find(|it| it.1 == name) {
+            Some((id, _)) => self.snapshot(&copy, "-a", &id).await,
+            None => Ok(()),
         }
     }
 
@@ -474,6 +541,19 @@ impl<'a> Disks<'a> {
     }
 }
 
+fn check_name(name: &str, work: SnapshotWork) -> Result<()> {
+    if name == UNDO {
+        return Err(missing(name));
+    }
+    // Only a deletion looks at the names alone.
+    if work != SnapshotWork::Delete && name.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(Status::invalid_argument(
+            "the name of a snapshot needs at least one character that is not a digit, because QEMU would take it for an id",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns whether a restore with a guest has left its way back on the disks.
 pub(crate) fn was_interrupted(folder: &Path) -> bool {
     folder.join(UNDO).exists()
@@ -507,7 +587,7 @@ pub(crate) const RESTORING: &str = "restoring";
 
 /// Name of the snapshot with the state before a restore, and of an empty file that exists as long as the snapshot may exist. Callers cannot
 /// use this name, because it contains a dot.
-const UNDO: &str = "blixard.undo";
+pub(super) const UNDO: &str = "blixard.undo";
 const SAVE: &str = "snapshot-save";
 const LOAD: &str = "snapshot-load";
 const DELETE: &str = "snapshot-delete";

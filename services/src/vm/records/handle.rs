@@ -31,9 +31,9 @@ use crate::vm::{
 };
 
 /// Maximum number of machines on a node.
-pub const MAX_MACHINES: usize = 10_000;
+pub(crate) const MAX_MACHINES: usize = 10_000;
 /// Maximum number of received machines whose sending node has not confirmed yet that it removed them.
-pub const MAX_ARRIVED: usize = 10_000;
+pub(crate) const MAX_ARRIVED: usize = 10_000;
 
 /// Reads and changes the records. Clones are handles of the same records.
 #[derive(Clone)]

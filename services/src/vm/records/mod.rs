@@ -17,7 +17,6 @@ mod watch;
 mod writer;
 
 pub(crate) use draft::Answer;
-pub use handle::{MAX_ARRIVED, MAX_MACHINES};
 pub(crate) use handle::{Records, missing};
 pub(crate) use marks::{Fault, Mark, Marks, Sighting, disk_name};
 pub(crate) use record::Record;
@@ -27,4 +26,3 @@ pub(crate) use store::{RECORDS_FILE, Store};
 pub use watch::MAX_CHANGES_KEPT;
 pub(crate) use watch::RecordReceiver;
 pub(crate) use writer::blocking;
-pub use writer::{MAX_REQUESTS_KEPT, MAX_REQUESTS_KEPT_BYTES, REQUESTS_KEPT_FOR};

@@ -11,7 +11,7 @@ use crate::vm::{
         Cause, DesiredState, Hardware, HealthCheckStatus, LOOPBACK, Migration, MigrationMode,
         MigrationPhase, Network, Reason, RecoveryPolicy, Vm, VmHealth, VmProcess, VmSpec, VmState,
     },
-    backend::MachineId,
+    backend::{MachineId, slots},
     machine::{Life, Observation},
 };
 
@@ -46,6 +46,8 @@ pub(crate) struct Record {
     pub(crate) marks: Marks,
     /// Number of the current specification and hardware. It is 0 if an earlier release has written the record.
     pub(crate) edition: u64,
+    #[empty_if_missing]
+    slots: Vec<u32>,
 }
 
 impl Record {
@@ -71,6 +73,7 @@ impl Record {
             mac_address: String::new(),
             port_addresses: BTreeMap::new(),
             edition: 1,
+            slots: Vec::new(),
             marks: Marks::default(),
         }
     }
@@ -86,6 +89,7 @@ impl Record {
             bridge: self.bridge.clone(),
             mac_address: self.mac_address.clone(),
             port_addresses: self.port_addresses.clone(),
+            slots: self.slots.clone(),
         }
     }
 
@@ -102,6 +106,7 @@ impl Record {
             self.mac_address = mac_address();
         }
         self.port_addresses = hardware.port_addresses;
+        self.slots = hardware.slots;
         let is_forwarded = |port| {
             self.spec
                 .ports
@@ -110,6 +115,12 @@ impl Record {
         };
         self.port_addresses
             .retain(|port, address| address != LOOPBACK && is_forwarded(*port));
+    }
+
+    /// Gives the machine another specification. Its devices keep their slots.
+    pub(crate) fn set_spec(&mut self, spec: VmSpec) {
+        self.slots = slots::after_edit(&self.spec, &self.hardware(), &spec);
+        self.spec = spec;
     }
 
     /// Gives a machine on a bridge another MAC address, which its guest gets at the next start.

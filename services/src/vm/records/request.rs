@@ -45,6 +45,7 @@ impl ChangeRequest {
         let Change {
             request_id,
             if_version,
+            ..
         } = &self.change;
         if let Some(done) = draft.done(request_id).filter(|_| !request_id.is_empty()) {
             if done.digest != self.digest {

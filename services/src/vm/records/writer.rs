@@ -18,11 +18,11 @@ use super::{
 use crate::vm::api::VmMoved;
 
 /// Time for which the response to a request with a request id is kept. It begins again when the daemon is restarted.
-pub const REQUESTS_KEPT_FOR: Duration = Duration::from_secs(60 * 60);
+pub(crate) const REQUESTS_KEPT_FOR: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of request ids that are kept. Beyond that, the oldest are removed.
-pub const MAX_REQUESTS_KEPT: usize = 10_000;
+pub(crate) const MAX_REQUESTS_KEPT: usize = 10_000;
 /// Maximum total size of the responses that are kept for request ids, in bytes. Beyond that, the oldest are removed.
-pub const MAX_REQUESTS_KEPT_BYTES: usize = 8 << 20;
+pub(crate) const MAX_REQUESTS_KEPT_BYTES: usize = 8 << 20;
 
 pub(crate) enum Edit {
     Apply(EditFn, oneshot::Sender<Result<Answer>>),

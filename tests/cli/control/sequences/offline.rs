@@ -52,7 +52,9 @@ impl Sequence {
         self.offline(id, command).await.unwrap();
         self.site.up(id).await;
         self.site.ok("cp -r c/admin unaware").await;
-        self.site.until("blixard member ls | grep leader").await;
+        self.site
+            .until("blixard member ls --allow-partial | grep leader")
+            .await;
         if self.seed.below(3) > 0 {
             self.return_after_recovery(id).await;
         }
@@ -90,7 +92,9 @@ impl Sequence {
         println!("fault: power {id}");
         self.site.power_off(id).await;
         (self.faults.count, self.faults.latest) = (1, Some(id));
-        self.site.until(&format!("blixard member lost {id}")).await;
+        self.site
+            .until(&format!("blixard member lost {id} --yes"))
+            .await;
         self.check().await;
         let option = ["--start", "--backup backup.tar"][self.seed.below(2) as usize];
         let command = self.recreate("a", id % 3 + 1, option).await;
@@ -117,7 +121,7 @@ impl Sequence {
             .iter()
             .filter(|it| it["node"] == id && !is_lost(it));
         let own = BTreeSet::from_iter(own.map(|it| text(it, "uuid").to_owned()));
-        let command = "restore ../../backup.tar node.toml --machines-only";
+        let command = "restore ../../backup.tar node.toml --machines-only --allow-partial";
         let refusal = self.offline(id, command).await.unwrap_err();
         assert!(refusal.contains("contains data"), "{refusal}");
         self.site.power_off(id).await;
@@ -125,7 +129,9 @@ impl Sequence {
         self.offline(id, command).await.unwrap();
         self.site.up(id).await;
         self.site
-            .until(&format!("blixard member replace {id} && blixard vm ls"))
+            .until(&format!(
+                "blixard member replace {id} --yes && blixard vm ls"
+            ))
             .await;
         self.faults.latest = Some(id);
         let listed = self.site.json(&format!("blixard vm ls -n {id}")).await;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use blixard_harness::{seed::Seed, tools};
-use blixard_raft_cluster::api::Node as _;
+use blixard_node::replica::api::Node as _;
 
 use super::POLL;
 use crate::raft::Cluster;

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use blixard_raft_cluster::api::{KvError, Node as _};
+use blixard_node::replica::api::{KvError, Node as _};
 use tokio::time::timeout;
 
 use crate::raft::{

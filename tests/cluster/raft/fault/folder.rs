@@ -3,7 +3,8 @@
 use std::{fs, time::Duration};
 
 use blixard_harness::seed::Seed;
-use blixard_raft_cluster::{api::Node as _, node::LONG_ELECTION_TIMEOUT, show::elected};
+use blixard_node::replica::api::Node as _;
+use blixard_raft_cluster::{node::LONG_ELECTION_TIMEOUT, show::elected};
 use tokio::time::timeout;
 
 use crate::raft::{

@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use blixard_harness::seed::Seed;
-use blixard_raft_cluster::{api::Node as _, show::elected};
+use blixard_node::replica::api::Node as _;
+use blixard_raft_cluster::show::elected;
 
 use super::POLL;
 use crate::raft::{Cluster, space::Drop};

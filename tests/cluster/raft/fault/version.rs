@@ -2,7 +2,8 @@
 
 use std::{env, fs};
 
-use blixard_raft_cluster::{api::Node as _, show::elected};
+use blixard_node::replica::api::Node as _;
+use blixard_raft_cluster::show::elected;
 
 use crate::raft::Cluster;
 

@@ -86,7 +86,7 @@ impl Printer<'_> {
             };
             format!(
                 "{} {rpc} V{}{data},",
-                attributes(member, declaration.is_tagged && !is_plain),
+                attributes(member, declaration.is_tagged && !is_plain, 'V'),
                 member.name
             )
         }));

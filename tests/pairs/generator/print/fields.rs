@@ -8,7 +8,7 @@ impl Printer<'_> {
     pub(super) fn fields(&self, owner: &Declaration) -> String {
         let fields = list(owner.members.iter().map(|it| {
             let name = list((!owner.is_positional).then(|| format!("f{}: ", it.name)));
-            let attributes = attributes(it, owner.is_tagged) + conversion(it);
+            let attributes = attributes(it, owner.is_tagged, 'f') + conversion(it);
             format!("{attributes} {name}{},", self.of(owner, it))
         }));
         if owner.is_positional {
@@ -32,13 +32,22 @@ impl Printer<'_> {
     }
 }
 
-pub(super) fn attributes(member: &Member, has_tag: bool) -> String {
+/// Returns the attributes of a member, whose names begin with `prefix`.
+pub(super) fn attributes(member: &Member, has_tag: bool, prefix: char) -> String {
+    let renamed = member
+        .former_names
+        .iter()
+        .map(|it| format!("#[renamed_from(\"{prefix}{it}\")]"));
     let all = [
         member.is_gated.then(|| "#[cfg(any())]".to_owned()),
         member.is_local.then(|| "#[not_sent]".to_owned()),
         has_tag.then(|| format!("#[tag({})]", member.tag)),
+        member
+            .may_be_missing
+            .then(|| "#[empty_if_missing]".to_owned()),
+        member.may_be_ignored.then(|| "#[ignorable]".to_owned()),
     ];
-    list(all.into_iter().flatten())
+    list(all.into_iter().flatten().chain(renamed))
 }
 
 pub(super) fn conversion(member: &Member) -> &'static str {

@@ -3,7 +3,7 @@
 mod declarations;
 mod fields;
 
-use crate::model::{Declaration, Kind, Service, Streams, Type};
+use crate::model::{Declaration, Kind, Member, Service, Streams, Type};
 use fields::{attributes, record};
 
 pub(crate) fn module(
@@ -31,7 +31,7 @@ pub(crate) fn module(
         has_serde |= of.is_foreign();
         let (passed, value) = match member.filter(|_| !streams.request) {
             Some(member) => {
-                declared += &attributes(member, arguments.is_tagged);
+                declared += &attributes(member, arguments.is_tagged, 'f');
                 if !of.is_item() {
                     declared += "#[convert(serde)]";
                 }
@@ -100,6 +100,19 @@ pub(crate) fn module(
             .flat_map(Declaration::compiled)
             .map(|it| format!("{},", it.identity)),
     );
+    let fields = |test: fn(&Member) -> bool| {
+        list(
+            service
+                .fields()
+                .filter(|it| test(it))
+                .map(|it| format!("{},", it.identity)),
+        )
+    };
+    let (defaulted, ignorable) = (
+        fields(|it| it.may_be_missing),
+        fields(|it| it.may_be_ignored),
+    );
+    let has_prost = service.has_prost();
     format!(
         "mod {name} {{
     use super::*;
@@ -112,6 +125,9 @@ pub(crate) fn module(
     }}
     pub(super) const SIDE: Side = Side {{
         variants: &[{variants}],
+        defaulted: &[{defaulted} REMARK, SHELF],
+        ignorable: &[{ignorable} SHELF],
+        has_prost: {has_prost},
         names: &[{proto_names}],
         describes_error: {describes_error},
         descriptor: ApiService::descriptor,

@@ -52,7 +52,7 @@ impl Echo for Service {
     }
 
     async fn listen(&self, text: String) -> Result<Streaming<String>> {
-        let (sender, stream) = Streaming::channel(1);
+        let (sender, stream) = Streaming::strict_channel(1);
         tokio::spawn(async move {
             if sender.send(text).await.is_ok() {
                 sender.closed().await;

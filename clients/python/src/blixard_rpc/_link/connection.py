@@ -23,12 +23,17 @@ class Connection:
     A retired connection takes no new calls, and closes after its last call.
     """
 
-    def __init__(self, quic: Quic, ping_timeout: float, on_retired: Callable[[], None]) -> None:
+    def __init__(
+        self, quic: Quic, secret: bytes | None, ping_timeout: float, on_retired: Callable[[], None]
+    ) -> None:
         self.quic = quic
         self.lane = Lane()
         self.max_metadata_bytes = METADATA_BYTES
+        # The ids of the outlines that the server has accepted.
+        self.compared: set[bytes] = set()
         self.retired = False
         self.calls = 0
+        self._secret = secret
         self._ping_timeout = ping_timeout
         self._on_retired = on_retired
         self._places = asyncio.Semaphore(0)
@@ -131,7 +136,9 @@ class Connection:
         self.lane.end()
 
     async def _start(self) -> None:
-        calls, pings = await self._open_lane(_NORMAL), await self._open_lane(_CRITICAL)
+        # The server expects the secret of its ticket on the first stream.
+        calls = await self._open_lane(_NORMAL, self._secret)
+        pings = await self._open_lane(_CRITICAL)
         await pings.set_priority(_CRITICAL)
         self._spawn(self._readers, self._read_lane(calls, carries_calls=True))
         self._spawn(self._readers, self._read_lane(pings, carries_calls=False))
@@ -140,10 +147,10 @@ class Connection:
         await self._greeted.wait()
         await self._watch(pings)
 
-    async def _open_lane(self, priority: int) -> Stream:
+    async def _open_lane(self, priority: int, secret: bytes | None = None) -> Stream:
         stream = await self.quic.open()
         self._lanes.append(stream)
-        await stream.write(frames.encode(Kind.PING, HELLO_ID, heads.encode_hello(priority)))
+        await stream.write(frames.encode(Kind.PING, HELLO_ID, heads.encode_hello(priority, secret)))
         return stream
 
     async def _read_lane(self, stream: Stream, *, carries_calls: bool) -> None:
@@ -154,8 +161,7 @@ class Connection:
                     self.lane.answer(frame)
             elif frame.kind != Kind.PONG:
                 raise Malformed(f"a frame of type {frame.kind} on a lane")
-            elif frame.id == HELLO_ID and frame.payload:
-                # Released servers probe a silent client with an empty Pong that has this id.
+            elif frame.id == HELLO_ID:
                 self._greet(heads.decode_hello(frame.payload))
             elif frame.id == PING_ID:
                 self._ping_age = None

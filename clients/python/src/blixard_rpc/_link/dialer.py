@@ -101,7 +101,8 @@ class Dialer:
 
     async def _open(self) -> Connection:
         quic = await self.endpoint.connect()
-        connection = Connection(quic, self._settings.ping_timeout, self._on_retired)
+        secret = self._settings.target.secret
+        connection = Connection(quic, secret, self._settings.ping_timeout, self._on_retired)
         self._connections.add(connection)
         connection.task.add_done_callback(lambda _: self._connections.discard(connection))
         try:

@@ -8,6 +8,7 @@ import iroh
 from .._settings.options import Settings
 from .._settings.tokens import Relay
 from .._wire.status import Unavailable
+from .names import resolvable
 from .quic import ALPN, Quic, acquire, guarded
 
 # iroh would wait 3 s for each server that has not answered.
@@ -24,17 +25,25 @@ class Endpoint:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        target = settings.target
-        relays = [settings.tokens.assign(url) for url in target.relays]
-        self._urls = target.relays if settings.endpoint else [it.url for it in relays]
-        self._own_relays = [it for it in relays if not _is_public(it.url)]
+        relays = [settings.tokens.assign(url) for url in settings.target.relays]
+        public = iroh.RelayMode.default_mode().relay_map().urls()
+        self._own_relays = [it for it in relays if it.url not in public]
+        if self._own_relays != relays and not settings.internet:
+            # A server may choose another public relay after a restart.
+            relays = self._own_relays + [Relay(url, None) for url in public]
+        self._relays = relays
+        self._urls = settings.target.relays if settings.endpoint else [it.url for it in relays]
         # The lookup of n0 cannot be added later, so its users have an endpoint of their own.
-        uses_n0 = self._own_relays != relays or not (relays or target.addresses)
-        self._identity = (settings.key or iroh.SecretKey.generate()).to_bytes(), uses_n0
+        self._identity = (settings.key or iroh.SecretKey.generate()).to_bytes(), settings.internet
 
     async def connect(self) -> Quic:
-        endpoint, target = self._settings.endpoint or await self._join(), self._settings.target
-        urls: list[str | None] = [*self._urls] or [None]
+        settings, target, usable = self._settings, self._settings.target, self._urls
+        if usable and not (settings.endpoint or settings.internet):
+            usable = await resolvable(usable, is_optional=bool(target.addresses))
+            if not (usable or target.addresses):
+                raise Unavailable(f"the name of the relay {self._urls[0]} has no address")
+        endpoint = settings.endpoint or await self._join(usable)
+        urls: list[str | None] = [*usable] or [None]
         # An address holds one relay. The endpoint remembers those of abandoned attempts, and sends
         # the handshake on all paths that it knows.
         for url in urls[1:]:
@@ -47,7 +56,7 @@ class Endpoint:
         shared = _shared.get(self._identity)
         if not self._urls or shared is None or shared.home_relay() in self._urls:
             return ""
-        causes = [_causes(it, bool(self._settings.tokens)) for it in self._own_relays]
+        causes = [_causes(it) for it in self._own_relays]
         return "; ".join(["", "no relay is known to work", *causes, _PACKAGE_LIMITS])
 
     async def close(self) -> None:
@@ -56,10 +65,10 @@ class Endpoint:
             if not shared.users:
                 await _shared.pop(self._identity).close()
 
-    async def _join(self) -> iroh.Endpoint:
+    async def _join(self, urls: list[str]) -> iroh.Endpoint:
         shared = _shared.setdefault(self._identity, _Shared(*self._identity))
         shared.users.add(self)
-        return await shared.open(self._own_relays)
+        return await shared.open([it for it in self._relays if it.url in urls])
 
 
 class _Shared:
@@ -106,17 +115,8 @@ class _Shared:
         )
 
 
-def _is_public(url: str) -> bool:
-    return iroh.RelayMode.default_mode().relay_map().contains(url)
-
-
-def _causes(relay: Relay, has_tokens: bool) -> str:
-    if relay.token:
-        admission = "refuse the token"
-    elif has_tokens:
-        admission = "need a token, which it receives only if relay_token_for names it"
-    else:
-        admission = "need a relay_token"
+def _causes(relay: Relay) -> str:
+    admission = "refuse the token" if relay.token else "need a token in relay_token_for"
     return f"the relay {relay.url} may be unreachable or {admission}"
 
 

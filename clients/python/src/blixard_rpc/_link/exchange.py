@@ -21,11 +21,24 @@ _ids = itertools.count(int.from_bytes(os.urandom(8)) << 64 | 1)
 
 async def exchange(connection: Connection, call: CallState) -> Status:
     """Sends the requests of a call, delivers its responses, and returns its status."""
+    claims = call.claims
+    if claims is None:
+        return await _exchange(connection, call, b"")
+    is_known = claims.id in connection.compared
+    status = await _exchange(connection, call, claims.later if is_known else claims.first)
+    if claims.is_asked(status) and not (call.method.streams_requests or call.has_head()):
+        status = await _exchange(connection, call, claims.again)
+    if call.initial_metadata is not None:
+        connection.compared.add(claims.id)
+    return status
+
+
+async def _exchange(connection: Connection, call: CallState, claim: bytes) -> Status:
     id, method = next(_ids).to_bytes(16), call.method
     try:
         limit = min(call.limits.request_metadata_bytes, connection.max_metadata_bytes)
         head = heads.encode_request(
-            method.encoded_path, call.time_remaining(), call.metadata, limit
+            method.encoded_path + claim, call.time_remaining(), call.metadata, limit
         )
         if not (method.streams_requests or method.streams_responses):
             prefixed = varint(len(head)) + head

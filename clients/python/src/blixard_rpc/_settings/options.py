@@ -23,7 +23,7 @@ class Options(TypedDict, total=False):
     key_file: str | os.PathLike[str] | None
     endpoint: iroh.Endpoint | None
     credentials: grpc.CallCredentials | None
-    relay_token: str | None
+    internet: bool
     relay_token_for: Mapping[str, str] | None
     connect_timeout: float
     ping_timeout: float
@@ -37,6 +37,11 @@ class Settings:
     def __init__(self, target: str, pairs: OptionPairs | None, options: Options) -> None:
         if missing := options.keys() & _ONLY_IN_RUST:
             raise TypeError(f"the `iroh` package lacks {min(missing)}: use `blixard proxy`")
+        if "relay_token" in options:
+            raise TypeError(
+                "a token is sent only to a relay that you name, because a ticket can name any "
+                "relay: write relay_token_for={url: token}"
+            )
         if unknown := options.keys() - Options.__optional_keys__:
             known = ", ".join(Options.__annotations__)
             raise TypeError(f"unknown option {min(unknown)!r}; a channel takes {known}")
@@ -53,9 +58,19 @@ class Settings:
             self.grpc.receive_bytes,
         )
         self.endpoint = options.get("endpoint")
-        self.tokens = Tokens(options.get("relay_token"), options.get("relay_token_for") or {})
+        self.tokens = Tokens(options.get("relay_token_for") or {})
         if self.tokens and self.endpoint is not None:
             raise ValueError("an endpoint has its own relays: set the tokens in its RelayMap")
+        self.internet = options.get("internet", False)
+        if not isinstance(self.internet, bool):
+            raise TypeError("internet must be True or False")
+        if self.internet and self.endpoint is not None:
+            raise ValueError("an endpoint has its own lookup: pass either internet or endpoint")
+        if not (self.target.relays or self.target.addresses or self.internet or self.endpoint):
+            raise ValueError(
+                "a key has no address: pass the server's ticket, an endpoint that can find the "
+                "key, or internet=True to ask the public lookup of n0"
+            )
         key_file = options.get("key_file")
         if key_file is not None and self.endpoint is not None:
             raise ValueError("an endpoint has its own key: pass either key_file or endpoint")

@@ -1,6 +1,5 @@
 """Decides which relay receives which token, by the rules in docs/NETWORKS.md."""
 
-import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -17,28 +16,25 @@ class Relay:
 
 
 class Tokens:
-    """A token for the relays that are safe to receive it, and tokens for named relays."""
+    """The tokens of the relays that the user has named."""
 
-    def __init__(self, unbound: str | None, bound: Mapping[str, str]) -> None:
+    def __init__(self, bound: Mapping[str, str]) -> None:
         if not isinstance(bound, Mapping):
             raise TypeError("relay_token_for must map the URLs of relays to their tokens")
-        self._unbound = None if unbound is None else _parse(unbound)
         self._bound = {_origin(url): _parse(token) for url, token in bound.items()}
         if not all(scheme in _PORTS and host for scheme, host, _ in self._bound):
             raise ValueError("the keys of relay_token_for must be URLs with http:// or https://")
 
     def __bool__(self) -> bool:
-        return bool(self._unbound or self._bound)
+        return bool(self._bound)
 
     def assign(self, url: str) -> Relay:
         parts = urlsplit(url)
         query = parse_qsl(parts.query, keep_blank_values=True)
         if (in_url := dict(query).get("token")) is not None:
             url = parts._replace(query=urlencode([it for it in query if it[0] != "token"])).geturl()
-        scheme, host, _ = origin = _origin(url)
-        unbound = self._unbound if scheme == "https" or _is_loopback(host) else None
         # The token in an old ticket may have been replaced.
-        return Relay(url, self._bound.get(origin) or unbound or in_url)
+        return Relay(url, self._bound.get(_origin(url)) or in_url)
 
 
 def _parse(token: str) -> str:
@@ -58,10 +54,3 @@ def _origin(url: str) -> tuple[str, str, int | None]:
         # The original error repeats the port, which may be a part of a password.
         raise ValueError("the URL of a relay has an invalid host or port") from None
     return parts.scheme, (parts.hostname or "").rstrip("."), port
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -23,8 +23,9 @@ class Hello(NamedTuple):
     max_metadata_bytes: int
 
 
-def encode_hello(priority: int) -> bytes:
-    return field(1, VERSION) + field(2, priority) + field(3, 0) + field(5, False)
+def encode_hello(priority: int, secret: bytes | None = None) -> bytes:
+    hello = field(1, VERSION) + field(2, priority) + field(3, 0) + field(5, False)
+    return hello + field(9, secret) if secret else hello
 
 
 def decode_hello(payload: bytes) -> Hello:

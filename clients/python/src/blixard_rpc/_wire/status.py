@@ -11,6 +11,9 @@ class Entry(NamedTuple):
     key: str
     value: str | bytes
 
+    def __repr__(self) -> str:
+        return f"Entry(key={self.key!r}, value=...)"
+
 
 class Status(NamedTuple):
     """The code, message and trailing metadata with which a call has ended."""

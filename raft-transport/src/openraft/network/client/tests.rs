@@ -6,7 +6,7 @@ use std::{
     pin::pin,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicU32, Ordering},
     },
 };
 
@@ -18,12 +18,11 @@ use openraft::{
 };
 use tokio::runtime::Builder;
 
-use blixard_rpc::Streaming;
+use blixard_rpc::{Code, Streaming};
 
 use super::*;
 use crate::openraft::{
     Durability, Machine, OpenRaft, State, StateReader, StateStore, StoreOptions, Types, open,
-    with_store::Notes,
 };
 use crate::{Engine, ReceivedSnapshot, snapshot::TemporaryFile};
 
@@ -339,8 +338,14 @@ async fn a_member_that_stays_silent_is_unreachable() {
         let request = VoteRequest::new(Vote::new(1, 1), None);
         let error = client.vote(request, option()).await.unwrap_err();
         assert!(is_told(&error), "{error}");
-        let appended = client.learn_framing(Vote::new_committed(1, 1), option());
-        let error = appended.await.unwrap_err();
+        let requests = futures_util::stream::iter([AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        }]);
+        let mut answers = client.stream_append(requests, option()).await.unwrap();
+        let error = answers.next().await.unwrap().unwrap_err();
         assert!(is_told(&error), "{error}");
     }
 }
@@ -385,73 +390,6 @@ fn a_copied_folder_asks_the_voters_although_its_engine_has_not_run_yet() {
     };
     let refused = answer(Ask::Heartbeat, encode(5, &heartbeat).unwrap()).unwrap_err();
     assert!(refused.message().contains("do not confirm"), "{refused}");
-}
-
-/// Member that answers only append streams. The flag tells whether it runs release 0.1.1.
-#[derive(Clone, Default)]
-struct Distant(Arc<AtomicBool>, Arc<Observed>);
-
-impl Carry for Distant {
-    type Appends = BoxStream<'static, Result<RaftMessage, SendError>>;
-
-    async fn ask(
-        &self,
-        _: MemberId,
-        _: Ask,
-        _: RaftMessage,
-        _: Duration,
-    ) -> Result<RaftMessage, SendError> {
-        unreachable!()
-    }
-
-    async fn append(
-        &self,
-        _: MemberId,
-        mut requests: mpsc::Receiver<RaftMessage>,
-    ) -> Result<Self::Appends, SendError> {
-        let is_old = self.0.load(Ordering::Relaxed);
-        let answer = move |request: RaftMessage| {
-            if is_old {
-                decode::<AppendEntriesRequest<C0>>(&request)?;
-            }
-            let answer = WithStore {
-                message: StreamAppendResult::<C0>::Ok(None),
-                store: None,
-            };
-            Ok(encode(0, &Noted(answer, (!is_old).then(Notes::default)))?)
-        };
-        let requests = futures_util::stream::poll_fn(move |cx| requests.poll_recv(cx));
-        Ok(requests.map(answer).boxed())
-    }
-
-    async fn snapshot(
-        &self,
-        _: MemberId,
-        _: RaftMessage,
-        _: SnapshotFile,
-    ) -> Result<RaftMessage, SendError> {
-        unreachable!()
-    }
-
-    fn adapter_state(&self) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
-        Some(self.1.clone())
-    }
-}
-
-#[tokio::test]
-async fn the_leader_notices_another_release_without_heartbeats() {
-    let member = Distant::default();
-    let clients = Clients::<C0, _>::over(1, member.clone());
-    let mut client = clients.client(2, &BasicNode::default(), Purpose::Log);
-    // Only the first request after the return to the old release fails.
-    for (is_old, is_answered) in [(false, true), (true, false), (true, true), (false, true)] {
-        member.0.store(is_old, Ordering::Relaxed);
-        let option = RPCOption::new(Duration::from_secs(1));
-        let sent = client.learn_framing(Vote::new_committed(1, 1), option);
-        assert_eq!(sent.await.is_ok(), is_answered);
-        let needs_postcard = member.1.progress().unframed.contains(&2);
-        assert_eq!(needs_postcard, is_old && is_answered);
-    }
 }
 
 #[tokio::test]

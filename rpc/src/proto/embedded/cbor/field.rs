@@ -1,21 +1,21 @@
 //! [`Cbor`]: a serde type as a field. In protobuf it is a message around bytes, whose name tells readers and tools the format.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::encoding::WireType;
 use serde::{Deserializer, Serialize, Serializer, de::DeserializeOwned, ser};
 
 use super::{
     super::{
-        EMBEDDED,
-        meter::{Metered, lend},
-        wrapper::FormatVisitor,
+        format::{EMBEDDED, FormatVisitor},
+        meter::{Syntax, lend, measured},
+        recipient::Recipient,
     },
-    head::{ARRAY, Extras, MAP, NULL},
-    read::{LikeJson, Reader},
-    write::{Error, Writer},
+    decode::{decode_for, unfit},
+    head::{ARRAY, MAP, NULL},
+    write::{Error, FIRST_BYTES, Writer},
 };
 use crate::proto::{
-    DecodeError, FieldInfo, FieldType, Input, Note, Schema, TypeBody, TypeInfo, Value,
+    DecodeError, FieldInfo, FieldType, Input, Note, Output, Schema, TypeBody, TypeInfo, Value,
     encode::refuse_with,
     field::{Plain, put_nested},
     via::{ONLY_TAG, Put, Via},
@@ -26,7 +26,7 @@ use crate::proto::{
 pub struct Cbor;
 
 impl<T: Serialize + ?Sized> Put<T> for Cbor {
-    fn put(value: &T, tag: u32, out: &mut BytesMut) {
+    fn put(value: &T, tag: u32, out: &mut Output<'_>) {
         match to_cbor(value) {
             Ok(bytes) => put_nested(tag, out, |out| bytes.put_always(ONLY_TAG, out)),
             Err(error) => refuse_with(&error),
@@ -60,7 +60,11 @@ impl<T: Serialize + DeserializeOwned> Via<T> for Cbor {
     }
 
     fn field_type(schema: &mut Schema) -> FieldType {
-        FieldType::Singular(schema.declare_with::<Self>(INFO, &[Note::Standard]))
+        FieldType::Singular(
+            schema
+                .declare_with::<Self>(INFO, &[Note::Standard])
+                .of_serde::<T>(),
+        )
     }
 
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<T, D::Error> {
@@ -72,95 +76,17 @@ impl<T: Serialize + DeserializeOwned> Via<T> for Cbor {
 }
 
 pub(crate) fn to_cbor<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let mut writer = <Writer>::default();
-    writer.bytes.reserve(FIRST_BYTES);
+    let mut writer = Writer::new(Vec::with_capacity(FIRST_BYTES), false, ());
     value.serialize(&mut writer)?;
     Ok(writer.bytes)
 }
 
 /// Decodes a value within the budget that the caller has lent.
-pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut reader = Reader::new(bytes, LikeJson::default());
-    let mut value = read(&mut reader);
-    if reader.is_in_doubt {
-        value = confirmed(value, reader.extras, bytes);
-    }
-    // The error can quote a string of any length.
-    value.map_err(|error| {
-        DecodeError::malformed(format!(
-            "a value in CBOR does not fit its type: {:.300}",
-            error.to_string()
-        ))
+fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let recipient = Recipient::current();
+    measured(Syntax::Cbor, bytes, |bytes| {
+        decode_for(recipient, bytes).map_err(unfit)
     })
-}
-
-/// Checks a value that has items which JSON lacks, because a type that was written for JSON can mistake them without an error.
-///
-/// For example, a field with `deserialize_with` restores `Some(None)` from a plain `null`, and an untagged enum takes bytes for its
-/// variant with a string. The value is right if it writes as many such items as were read. Otherwise it is read again, like JSON.
-#[cold]
-fn confirmed<T: Serialize + DeserializeOwned>(
-    exact: Result<T, DecodeError>,
-    extras: Extras,
-    bytes: &[u8],
-) -> Result<T, DecodeError> {
-    let written = |value: &T| {
-        let mut writer = <Writer>::default();
-        // A value that cannot be written again is compared as far as it was written.
-        let _ = value.serialize(&mut writer);
-        // The sum stands for the value, and does not depend on the order of a map.
-        (
-            writer.extras,
-            writer
-                .bytes
-                .iter()
-                .map(|it| u64::from(*it).pow(2))
-                .sum::<u64>(),
-        )
-    };
-    let of_exact = exact.as_ref().ok().map(written);
-    if of_exact.is_some_and(|it| it.0 == extras) {
-        return exact;
-    }
-    let mut has_other_reading = false;
-    for (somes, byte_strings) in [(false, true), (true, false), (true, true)] {
-        let mut reader = Reader::new(
-            bytes,
-            LikeJson {
-                somes,
-                byte_strings,
-            },
-        );
-        let Ok(other) = read(&mut reader) else {
-            continue;
-        };
-        let of_other = written(&other);
-        // Other languages send bytes for a list of numbers, which is not written as bytes again.
-        if of_other.0 == reader.extras
-            || exact.is_err() && byte_strings && of_other.0.somes == reader.extras.somes
-        {
-            return Ok(other);
-        }
-        has_other_reading |= Some(of_other) != of_exact;
-    }
-    if has_other_reading && exact.is_ok() {
-        return Err(DecodeError::malformed(
-            "the type would change a `Some(None)` or a string of bytes",
-        ));
-    }
-    // The items are in parts that this version of the type ignores.
-    exact
-}
-
-/// Same as [`decode`], for a type that mistakes no items.
-#[cfg(feature = "transcode")]
-pub(crate) fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    read(&mut Reader::new(bytes, LikeJson::default()))
-}
-
-fn read<T: DeserializeOwned>(reader: &mut Reader<'_>) -> Result<T, DecodeError> {
-    let value = T::deserialize(Metered(&mut *reader))?;
-    reader.finish().map(|()| value)
 }
 
 pub(crate) const CBOR_MESSAGE: &str = "CborValue";
@@ -176,6 +102,3 @@ const INFO: &TypeInfo = &TypeInfo::new(
         Bytes::type_as_field,
     )]),
 );
-
-/// Initial capacity for an encoded value. Allocators serve this size from a cache of the thread.
-const FIRST_BYTES: usize = 1024;

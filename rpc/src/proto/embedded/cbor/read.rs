@@ -1,185 +1,208 @@
 //! [`Reader`]: decodes CBOR into the data model of serde. It recurses only through visitors, where `Metered` limits depth and memory.
+//!
+//! A type that says what it expects gets what serde_json would give it. Where that does not decide how an extra is presented, the
+//! [`View`] does, and the reader notes the kind of the extra.
+
+use std::{borrow::Cow, iter};
 
 use serde::{
-    Deserialize as _, Deserializer,
+    Deserializer,
     de::{
-        DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor,
-        value::{BorrowedStrDeserializer, MapAccessDeserializer, SeqDeserializer},
+        DeserializeSeed, IntoDeserializer, MapAccess, SeqAccess, Visitor,
+        value::{
+            BorrowedStrDeserializer, CowStrDeserializer, MapAccessDeserializer, MapDeserializer,
+            SeqDeserializer,
+        },
     },
+    forward_to_deserialize_any,
 };
 
-use super::head::{
-    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BREAK, BYTES, Extras, FALSE, FLOAT_16, FLOAT_32, FLOAT_64,
-    INDEFINITE, MAJOR, MAP, NEGATIVE, NULL, SOME, TAG, TEXT, TRUE, UNSIGNED, is_nullish,
+use super::{
+    head::{
+        ARRAY, BYTES, FALSE, FLOAT_32, FLOAT_64, INDEFINITE, MAJOR, MAP, NEGATIVE, NULL,
+        RAW_MARKER, SOME, TAG, TEXT, TRUE, UNDEFINED, UNSIGNED,
+    },
+    json,
+    scan::{Item, Left, MAX_LEVELS, Result, Scanner, utf8},
+    view::{
+        BIG_INTEGERS, BYTE_STRINGS, Extras, MARKERS, SCALAR_KEYS, SOMES, SPELLED_KEYS, View,
+        WHOLE_FLOATS,
+    },
 };
 use crate::proto::DecodeError;
 
-type Result<T> = std::result::Result<T, DecodeError>;
 type Name = &'static str;
 
-/// The items that a reader presents as JSON would.
-#[derive(Clone, Copy, Default)]
-pub(super) struct LikeJson {
-    /// [`SOME`] is skipped.
-    pub(super) somes: bool,
-    /// Bytes for an unknown type are a list of numbers.
-    pub(super) byte_strings: bool,
+pub(super) struct Reader<'de> {
+    input: Scanner<'de>,
+    view: &'de View,
+    /// Position of the last key of a map.
+    key_at: usize,
+    pub(super) notes: Notes,
 }
 
-pub(super) struct Reader<'de> {
-    rest: &'de [u8],
-    /// Length of `rest` at the last key of a map.
-    key_at: usize,
-    like_json: LikeJson,
+/// What a reader has met.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Notes {
+    /// The kinds of extras whose presentation the view has decided.
     pub(super) extras: Extras,
-    /// Whether a type may have mistaken one of the `extras`.
-    pub(super) is_in_doubt: bool,
+    /// The number of serde_json's markers.
+    pub(super) markers: usize,
 }
 
 impl<'de> Reader<'de> {
-    pub(super) fn new(rest: &'de [u8], like_json: LikeJson) -> Self {
+    #[inline]
+    pub(super) fn new(bytes: &'de [u8], view: &'de View) -> Self {
         Self {
-            rest,
-            key_at: 0,
-            like_json,
-            extras: Extras::default(),
-            is_in_doubt: false,
+            input: Scanner::new(bytes),
+            view,
+            key_at: usize::MAX,
+            notes: Notes::default(),
         }
     }
 
-    fn count_some(&mut self) {
-        self.extras.somes += 1;
-        self.is_in_doubt = true;
-    }
-
     pub(super) fn finish(&self) -> Result<()> {
-        match self.rest {
+        match self.input.rest {
             [] => Ok(()),
             _ => Err(DecodeError::malformed("bytes are left after the value")),
         }
     }
 
-    /// Returns the encoded items of an array, or the keys and values of a map. The caller has checked the depth.
-    pub(super) fn into_items(mut self) -> impl Iterator<Item = &'de [u8]> {
-        let _ = self.argument();
-        std::iter::from_fn(move || {
-            let before = Some(self.rest).filter(|it| !it.is_empty())?;
-            IgnoredAny::deserialize(&mut self).ok()?;
-            Some(&before[..before.len() - self.rest.len()])
-        })
-    }
-
     /// Returns the first byte of the next item.
     #[inline]
     fn peek(&mut self) -> Result<u8> {
-        match self.rest {
+        match self.input.rest {
             [first, ..] if first & MAJOR != TAG => Ok(*first),
             _ => self.skip_tags(),
         }
     }
 
-    /// Skips the tags that do not change their content, such as those of a set, a date and a URL. Other tags are refused.
     #[cold]
     fn skip_tags(&mut self) -> Result<u8> {
         loop {
-            let first = *self.rest.first().ok_or_else(truncated)?;
-            let is_some = self.rest.strip_prefix(&SOME).is_some_and(is_nullish);
-            if first & MAJOR != TAG
-                || is_some && !self.like_json.somes
-                || matches!(first, BIG_UNSIGNED | BIG_NEGATIVE)
-            {
+            let first = self.input.peek()?;
+            if !self.input.is_at_some() || !self.is_like_json(SOMES, self.input.at()) {
                 return Ok(first);
             }
-            self.extras.somes += usize::from(is_some);
-            let tag = self.argument()?;
-            if !PLAIN_TAGS.contains(&tag) {
-                return Err(DecodeError::malformed(format!(
-                    "the tag {tag} is not supported"
-                )));
+            self.input.argument()?;
+        }
+    }
+
+    fn is_like_json(&mut self, kind: Extras, at: usize) -> bool {
+        self.notes.extras |= kind;
+        self.view.is_like_json(kind, at)
+    }
+
+    /// Reads the next item for a type that has said what it expects. JSON has only text as keys, so a key is converted to that type.
+    fn item_for(&mut self, expected: Expected) -> Result<Item<'de>> {
+        self.peek()?;
+        let at = self.input.at();
+        self.note_marker();
+        let item = self.input.item()?;
+        let is_key = at == self.key_at;
+        let converted = match (expected, &item) {
+            (Expected::Bool, Item::Text(key)) if is_key => {
+                Some(Item::Bool(key.parse().map_err(|_| invalid_key(key))?))
             }
-        }
-    }
-
-    #[inline]
-    fn fixed<const N: usize>(&mut self) -> Result<[u8; N]> {
-        let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(truncated)?;
-        self.rest = rest;
-        Ok(*bytes)
-    }
-
-    /// Reads a head, and returns its argument.
-    #[inline]
-    fn argument(&mut self) -> Result<u64> {
-        match self.fixed::<1>()?[0] & !MAJOR {
-            small @ ..24 => Ok(small.into()),
-            width => self.long_argument(width),
-        }
-    }
-
-    fn long_argument(&mut self, width: u8) -> Result<u64> {
-        Ok(match width {
-            24 => u8::from_be_bytes(self.fixed()?).into(),
-            25 => u16::from_be_bytes(self.fixed()?).into(),
-            26 => u32::from_be_bytes(self.fixed()?).into(),
-            27 => u64::from_be_bytes(self.fixed()?),
-            _ => return Err(malformed()),
-        })
-    }
-
-    /// Reads this byte if it is the next one.
-    #[inline]
-    fn eat(&mut self, byte: u8) -> bool {
-        let rest = self.rest.strip_prefix(&[byte]);
-        rest.map(|rest| self.rest = rest).is_some()
-    }
-
-    #[inline]
-    fn bytes(&mut self) -> Result<&'de [u8]> {
-        let len = usize::try_from(self.argument()?).unwrap_or(usize::MAX);
-        self.rest.split_off(..len).ok_or_else(truncated)
-    }
-
-    #[inline]
-    fn text(&mut self) -> Result<&'de str> {
-        utf8(self.bytes()?)
-    }
-
-    /// Reads the parts of a string without a length.
-    #[cold]
-    fn chunks(&mut self, major: u8) -> Result<Vec<u8>> {
-        let mut all = Vec::new();
-        while !self.eat(BREAK) {
-            if self.peek()? & MAJOR != major {
-                return Err(malformed());
+            (Expected::Integer | Expected::Float, Item::Text(key)) if is_key => {
+                Some(Item::number(key).ok_or_else(|| invalid_key(key))?)
             }
-            all.extend(self.bytes()?);
-        }
-        Ok(all)
+            (Expected::Integer, _) => item.whole(),
+            (Expected::Float, _) => item.rounded(),
+            (Expected::Bytes, Item::Text(Cow::Borrowed(text))) => {
+                Some(Item::Bytes(Cow::Borrowed(text.as_bytes())))
+            }
+            (Expected::Name | Expected::Any, Item::Text(key))
+                if is_key && json::is_spelled(key) =>
+            {
+                self.notes.extras |= SPELLED_KEYS;
+                None
+            }
+            (Expected::Name | Expected::Text | Expected::Any, Item::Text(_)) => None,
+            (Expected::Name | Expected::Text | Expected::Any, _) if is_key => {
+                // A flattened map gets its keys from a type that has asked for names.
+                let text = item.text();
+                let text = text
+                    .filter(|_| expected == Expected::Text || self.is_like_json(SCALAR_KEYS, at));
+                text.map(|it| Item::Text(Cow::Owned(it.into_owned())))
+            }
+            // serde would take the number for the position of a field or a variant.
+            (Expected::Name, Item::Unsigned(_)) => {
+                return Err(DecodeError::malformed("expected a name, found a number"));
+            }
+            (Expected::Any, _) => (item.whole().filter(|_| self.is_like_json(WHOLE_FLOATS, at)))
+                .or_else(|| {
+                    item.rounded()
+                        .filter(|_| self.view.is_like_json(BIG_INTEGERS, at))
+                }),
+            _ => None,
+        };
+        Ok(converted.unwrap_or(item))
     }
 
-    /// Reads the bytes after the tag of a large number.
-    #[cold]
-    fn big(&mut self) -> Result<u128> {
-        if self.peek()? & MAJOR != BYTES {
-            return Err(malformed());
+    /// Returns whether a marker of serde_json is next.
+    #[inline]
+    fn note_marker(&mut self) -> bool {
+        let mut ahead = self.input;
+        let is_marker = ahead.marker().is_some();
+        if is_marker {
+            self.notes.extras |= MARKERS;
+            self.notes.markers += 1;
         }
-        let add = |sum: u128, byte: &u8| Some(sum.checked_mul(256)? | u128::from(*byte));
-        self.bytes()?.iter().try_fold(0, add).ok_or_else(too_big)
+        is_marker
     }
 
-    /// Lets `visit` read an array or a map, and checks that it has read all parts.
+    /// Reads the head of a map for a type that expects one, and so does not expect a marker.
+    #[inline]
+    fn open_map(&mut self) -> Result<Left> {
+        if self.note_marker() {
+            return Err(DecodeError::malformed("a key is reserved for serde_json"));
+        }
+        self.input.open(MAP)
+    }
+
+    /// Visits the next item.
+    #[inline]
+    fn visit<V: Visitor<'de>>(&mut self, expected: Expected, visitor: V) -> Result<V::Value> {
+        let item = self.item_for(expected)?;
+        self.visit_item(item, visitor)
+    }
+
+    fn visit_item<V: Visitor<'de>>(&mut self, item: Item<'de>, visitor: V) -> Result<V::Value> {
+        match item {
+            Item::Null => visitor.visit_unit(),
+            Item::Bool(value) => visitor.visit_bool(value),
+            Item::Unsigned(number) => match number.try_into() {
+                Ok(number) => visitor.visit_u64(number),
+                Err(_) => visitor.visit_u128(number),
+            },
+            Item::Negative(number) => match (i64::try_from(number), i128::try_from(number)) {
+                (Ok(number), _) => visitor.visit_i64(!number),
+                (_, Ok(number)) => visitor.visit_i128(!number),
+                _ => Err(unsupported(None)),
+            },
+            Item::Single(number) => visitor.visit_f32(number),
+            Item::Double(number) => visitor.visit_f64(number),
+            Item::Text(Cow::Borrowed(text)) => visitor.visit_borrowed_str(text),
+            Item::Text(Cow::Owned(text)) => visitor.visit_string(text),
+            Item::Bytes(Cow::Borrowed(bytes)) => visitor.visit_borrowed_bytes(bytes),
+            Item::Bytes(Cow::Owned(bytes)) => visitor.visit_byte_buf(bytes),
+            Item::List(left) => self.parts(left, &[], |parts| visitor.visit_seq(parts)),
+            Item::Map(left) => self.parts(left, &[], |parts| visitor.visit_map(parts)),
+            Item::Some => visitor.visit_some(self),
+            Item::Tag(tag) => Err(unsupported(Some(tag))),
+            Item::Unsupported => Err(unsupported(None)),
+        }
+    }
+
+    /// Lets `visit` read a list or a map, and checks that it has read all parts.
     #[inline]
     fn parts<T>(
         &mut self,
-        major: u8,
+        left: Left,
         names: &'static [Name],
         visit: impl FnOnce(&mut Parts<'_, 'de>) -> Result<T>,
     ) -> Result<T> {
-        let left = if self.eat(major | INDEFINITE) {
-            None
-        } else {
-            Some(self.argument()?)
-        };
         let mut parts = Parts {
             reader: self,
             left,
@@ -194,129 +217,149 @@ impl<'de> Reader<'de> {
         value
     }
 
-    /// Visits the next item as what it is.
-    fn item<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
-        let first = self.peek()?;
-        self.extras.byte_strings += usize::from(first & MAJOR == BYTES);
-        match first & MAJOR {
-            UNSIGNED => visitor.visit_u64(self.argument()?),
-            NEGATIVE => visit_negative(self.argument()?.into(), visitor),
-            BYTES if self.eat(BYTES | INDEFINITE) => visitor.visit_byte_buf(self.chunks(BYTES)?),
-            BYTES => visitor.visit_borrowed_bytes(self.bytes()?),
-            TEXT if self.eat(TEXT | INDEFINITE) => visitor.visit_str(utf8(&self.chunks(TEXT)?)?),
-            TEXT => visitor.visit_borrowed_str(self.text()?),
-            ARRAY => self.parts(ARRAY, &[], |parts| visitor.visit_seq(parts)),
-            MAP => self.parts(MAP, &[], |parts| visitor.visit_map(parts)),
-            major => match (first, self.argument()?) {
-                (BIG_UNSIGNED, _) => visitor.visit_u128(self.big()?),
-                (BIG_NEGATIVE, _) => visit_negative(self.big()?, visitor),
-                // `peek` leaves no other tag than `SOME`.
-                _ if major == TAG => {
-                    self.count_some();
-                    visitor.visit_some(self)
-                }
-                (FALSE | TRUE, _) => visitor.visit_bool(first == TRUE),
-                (NULL, _) => visitor.visit_unit(),
-                (FLOAT_16, bits) => visitor.visit_f32(half(bits as u16)),
-                (FLOAT_32, bits) => visitor.visit_f32(f32::from_bits(bits as u32)),
-                (FLOAT_64, bits) => visitor.visit_f64(f64::from_bits(bits)),
-                _ => Err(malformed()),
-            },
-        }
-    }
-
-    /// Reads a key that is text, for a type that is a number or `bool`. JSON, from which tools convert, has no other keys.
+    /// Reads the next item as the text of a `RawValue`.
     #[cold]
-    fn parse_key<T: std::str::FromStr>(&mut self) -> Result<T> {
-        let text = self.text()?;
-        text.parse().map_err(|_| {
-            DecodeError::malformed(format!("the key {text:?} is not a valid number or boolean"))
-        })
+    fn raw(&mut self) -> Result<String> {
+        self.peek()?;
+        let (mut ahead, mut text) = (self.input, String::new());
+        self.notes.markers += usize::from(ahead.marker().is_some());
+        json::print(&mut self.input, MAX_LEVELS, &mut text)?;
+        Ok(text)
     }
 }
 
-macro_rules! items {
-    ($($method:ident($($argument:ty),*))*) => {$(
-        #[inline]
-        fn $method<V: Visitor<'de>>(self, $(_: $argument,)* visitor: V) -> Result<V::Value> {
-            self.item(visitor)
-        }
-    )*};
+/// What a type has asked for.
+#[derive(Clone, Copy, PartialEq)]
+enum Expected {
+    Bool,
+    Integer,
+    Float,
+    Text,
+    Bytes,
+    /// The name of a field or a variant.
+    Name,
+    /// A value that needs no conversion.
+    Other,
+    Any,
 }
 
+/// Declares methods that read their usual items directly, which is faster.
 macro_rules! scalars {
-    ($($method:ident $visit:ident)*) => {$(
+    ($($($method:ident)+: $expected:ident, |$reader:ident, $visitor:ident, $first:ident| $arms:tt)*) => {$($(
         #[inline]
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-            match self.peek()? & MAJOR {
-                UNSIGNED => visitor.visit_u64(self.argument()?),
-                TEXT if self.key_at == self.rest.len() => visitor.$visit(self.parse_key()?),
-                _ => self.item(visitor),
-            }
+        fn $method<V: Visitor<'de>>(self, $visitor: V) -> Result<V::Value> {
+            let $reader = self;
+            let $first = $reader.peek()?;
+            $arms
+            $reader.visit(Expected::$expected, $visitor)
         }
-    )*};
+    )+)*};
 }
 
 impl<'de> Deserializer<'de> for &mut Reader<'de> {
     type Error = DecodeError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.peek()? & MAJOR == BYTES {
-            if self.like_json.byte_strings {
-                self.extras.byte_strings += 1;
-                return self.deserialize_seq(visitor);
+        self.peek()?;
+        let at = self.input.at();
+        match self.item_for(Expected::Any)? {
+            Item::Bytes(bytes) if self.is_like_json(BYTE_STRINGS, at) => as_list(&bytes, visitor),
+            Item::Tag(tag) => {
+                self.input.skip()?;
+                Opaque::visit(Some(tag), visitor)
             }
-            self.is_in_doubt = true;
+            Item::Unsupported => Opaque::visit(None, visitor),
+            item => self.visit_item(item, visitor),
         }
-        self.item(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let before = (self.extras, self.is_in_doubt);
-        let value = self.item(visitor);
-        (self.extras, self.is_in_doubt) = before;
-        value
-    }
-
-    #[inline]
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.peek()? {
-            first if first & MAJOR == TEXT && first != TEXT | INDEFINITE => {
-                visitor.visit_borrowed_str(self.text()?)
-            }
-            // In JSON, a key that is a number is text.
-            ..BYTES if self.key_at == self.rest.len() => {
-                visitor.visit_str(&i128::deserialize(self)?.to_string())
-            }
-            _ => self.item(visitor),
-        }
-    }
-
-    #[inline]
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.deserialize_str(visitor)
-    }
-
-    #[inline]
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.deserialize_struct("", &[], visitor)
+        // A type can ignore the error too. Nothing can be read after it.
+        self.input
+            .skip()
+            .inspect_err(|_| self.input.rest = &[UNSIGNED | INDEFINITE])?;
+        visitor.visit_unit()
     }
 
     scalars! {
-        deserialize_bool visit_bool
-        deserialize_i8 visit_i64 deserialize_i16 visit_i64 deserialize_i32 visit_i64 deserialize_i64 visit_i64 deserialize_i128 visit_i128
-        deserialize_u8 visit_u64 deserialize_u16 visit_u64 deserialize_u32 visit_u64 deserialize_u64 visit_u64 deserialize_u128 visit_u128
+        deserialize_bool: Bool, |reader, visitor, first| {
+            if matches!(first, FALSE | TRUE) {
+                reader.input.eat(first);
+                return visitor.visit_bool(first == TRUE);
+            }
+        }
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64: Integer, |reader, visitor, first| {
+            if first & MAJOR == UNSIGNED {
+                return visitor.visit_u64(reader.input.argument()?);
+            }
+            // The argument has at most 32 bits.
+            if (NEGATIVE..NEGATIVE | 27).contains(&first) {
+                return visitor.visit_i64(!(reader.input.argument()? as i64));
+            }
+        }
+        deserialize_f32 deserialize_f64: Float, |reader, visitor, first| {
+            match first {
+                FLOAT_32 => return visitor.visit_f32(f32::from_bits(reader.input.argument()? as u32)),
+                FLOAT_64 => return visitor.visit_f64(f64::from_bits(reader.input.argument()?)),
+                _ => {}
+            }
+        }
+        deserialize_str deserialize_string deserialize_char: Text, |reader, visitor, first| {
+            if (TEXT..TEXT | INDEFINITE).contains(&first) {
+                return visitor.visit_borrowed_str(utf8(reader.input.slice()?)?);
+            }
+        }
+        deserialize_identifier: Name, |reader, visitor, first| {
+            if (TEXT..TEXT | INDEFINITE).contains(&first) {
+                return visitor.visit_borrowed_str(utf8(reader.input.slice()?)?);
+            }
+        }
+        deserialize_bytes deserialize_byte_buf: Bytes, |reader, visitor, first| {
+            if (BYTES..BYTES | INDEFINITE).contains(&first) {
+                return visitor.visit_borrowed_bytes(reader.input.slice()?);
+            }
+        }
+        deserialize_unit: Other, |reader, visitor, first| {
+            if first == NULL {
+                reader.input.eat(first);
+                return visitor.visit_unit();
+            }
+        }
+    }
+
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.item_for(Expected::Integer)? {
+            Item::Unsigned(number) => visitor.visit_u128(number),
+            item => self.visit_item(item, visitor),
+        }
+    }
+
+    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        const MAX: u128 = i128::MAX as u128;
+        match self.item_for(Expected::Integer)? {
+            Item::Unsigned(number @ ..=MAX) => visitor.visit_i128(number as i128),
+            Item::Negative(number @ ..=MAX) => visitor.visit_i128(!(number as i128)),
+            item => self.visit_item(item, visitor),
+        }
     }
 
     #[inline]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.peek()? == SOME[0] {
-            self.argument()?;
-            self.count_some();
-        } else if self.eat(NULL) {
-            return visitor.visit_none();
+        match self.peek()? {
+            first @ (NULL | UNDEFINED) => {
+                self.input.eat(first);
+                return visitor.visit_none();
+            }
+            first if first == SOME[0] && self.input.is_at_some() => drop(self.input.argument()?),
+            _ => {}
         }
         visitor.visit_some(self)
+    }
+
+    #[inline]
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: Name, visitor: V) -> Result<V::Value> {
+        self.deserialize_unit(visitor)
     }
 
     #[inline]
@@ -325,22 +368,22 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         name: Name,
         visitor: V,
     ) -> Result<V::Value> {
-        // `RawValue` writes a struct, but asks for a newtype.
-        if name.starts_with("$serde_json::") {
-            return self.item(visitor);
+        // `RawValue` asks for a newtype, and expects its marker.
+        if name == RAW_MARKER {
+            return visitor.visit_map(MapDeserializer::new(iter::once((name, self.raw()?))));
         }
         visitor.visit_newtype_struct(self)
     }
 
-    /// Also accepts bytes, which other languages send for a list of `u8`.
     #[inline]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.peek()? & MAJOR {
-            BYTES => {
-                let bytes = self.bytes()?.iter().copied();
-                SeqDeserializer::new(bytes).deserialize_any(visitor)
-            }
-            _ => self.item(visitor),
+        if self.peek()? & MAJOR == ARRAY {
+            let left = self.input.open(ARRAY)?;
+            return self.parts(left, &[], |parts| visitor.visit_seq(parts));
+        }
+        match self.item_for(Expected::Other)? {
+            Item::Bytes(bytes) => as_list(&bytes, visitor),
+            item => self.visit_item(item, visitor),
         }
     }
 
@@ -349,7 +392,21 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         self.deserialize_seq(visitor)
     }
 
-    /// Accepts no array, whose values would be assigned to the fields by their order.
+    #[inline]
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: Name,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    #[inline]
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_struct("", &[], visitor)
+    }
+
     #[inline]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
@@ -357,10 +414,11 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         names: &'static [Name],
         visitor: V,
     ) -> Result<V::Value> {
-        match self.peek()? & MAJOR {
-            MAP => self.parts(MAP, names, |parts| visitor.visit_map(parts)),
-            _ => Err(expected(&visitor, "a map")),
+        if self.peek()? & MAJOR != MAP {
+            return self.deserialize_seq(visitor);
         }
+        let left = self.open_map()?;
+        self.parts(left, names, |parts| visitor.visit_map(parts))
     }
 
     #[inline]
@@ -370,26 +428,27 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         _: &'static [Name],
         visitor: V,
     ) -> Result<V::Value> {
-        match self.peek()? & MAJOR {
-            TEXT => visitor.visit_enum(BorrowedStrDeserializer::new(self.text()?)),
-            MAP => self.parts(MAP, &[], |parts| {
+        let first = self.peek()?;
+        let name = if (TEXT..TEXT | INDEFINITE).contains(&first) {
+            Cow::Borrowed(utf8(self.input.slice()?)?)
+        } else if first & MAJOR == MAP {
+            let left = self.open_map()?;
+            return self.parts(left, &[], |parts| {
                 visitor.visit_enum(MapAccessDeserializer::new(parts))
-            }),
-            _ => Err(expected(&visitor, "a name or a map with one entry")),
-        }
-    }
-
-    items! {
-        deserialize_f32() deserialize_f64() deserialize_char() deserialize_identifier()
-        deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_unit_struct(Name) deserialize_tuple_struct(Name, usize)
+            });
+        } else if let Item::Text(name) = self.item_for(Expected::Text)? {
+            name
+        } else {
+            return Err(no_variant(&visitor));
+        };
+        visitor.visit_enum(CowStrDeserializer::new(name))
     }
 }
 
-/// The rest of an array or a map.
+/// The rest of a list or a map.
 struct Parts<'a, 'de> {
     reader: &'a mut Reader<'de>,
-    /// `None` until the [`BREAK`] of a container without a length.
-    left: Option<u64>,
+    left: Left,
     /// The fields of a struct that probably follow.
     names: &'static [Name],
 }
@@ -397,27 +456,21 @@ struct Parts<'a, 'de> {
 impl Parts<'_, '_> {
     #[inline]
     fn has_next(&mut self) -> bool {
-        match self.left {
-            Some(0) => return false,
-            Some(left) => self.left = Some(left - 1),
-            None if self.reader.eat(BREAK) => {
-                self.left = Some(0);
-                return false;
-            }
-            None => {}
-        }
-        true
+        self.reader.input.has_next(&mut self.left)
     }
 
     /// Reads the name of the next field if it comes in the order of the declaration. That is faster than a check of its UTF-8.
     #[inline]
     fn expected_name(&mut self) -> Option<Name> {
-        let ((name, names), (first, rest)) =
-            (self.names.split_first()?, self.reader.rest.split_first()?);
-        if name.len() >= 24 || *first != TEXT | name.len() as u8 {
-            return None;
-        }
-        self.reader.rest = rest.strip_prefix(name.as_bytes())?;
+        let (name, names) = self.names.split_first()?;
+        let rest = match self.reader.input.rest {
+            [first, rest @ ..] if name.len() < 24 && *first == TEXT | name.len() as u8 => rest,
+            [first, len, rest @ ..] if *first == TEXT | 24 && usize::from(*len) == name.len() => {
+                rest
+            }
+            _ => return None,
+        };
+        self.reader.input.rest = rest.strip_prefix(name.as_bytes())?;
         self.names = names;
         Some(name)
     }
@@ -448,7 +501,8 @@ impl<'de> MapAccess<'de> for Parts<'_, 'de> {
                 .deserialize(BorrowedStrDeserializer::new(name))
                 .map(Some);
         }
-        self.reader.key_at = self.reader.rest.len();
+        self.reader.input.peek()?;
+        self.reader.key_at = self.reader.input.at();
         seed.deserialize(&mut *self.reader).map(Some)
     }
 
@@ -458,50 +512,95 @@ impl<'de> MapAccess<'de> for Parts<'_, 'de> {
     }
 }
 
-/// Visits the number `-1 - argument`.
-fn visit_negative<'de, V: Visitor<'de>>(argument: u128, visitor: V) -> Result<V::Value> {
-    match i64::try_from(argument) {
-        Ok(argument) => visitor.visit_i64(!argument),
-        Err(_) => visitor.visit_i128(!i128::try_from(argument).map_err(|_| too_big())?),
+/// Stands for an item that serde cannot represent, as this number of newtypes around `()`. The buffer of serde takes it, so that an unknown
+/// field can hold any item. A type that reads it from there fails.
+struct Opaque(u8);
+
+impl Opaque {
+    fn visit<'de, V: Visitor<'de>>(tag: Option<u64>, visitor: V) -> Result<V::Value> {
+        Self(3)
+            .deserialize_any(visitor)
+            .map_err(|_| unsupported(tag))
     }
 }
 
-/// Converts a float of 16 bits: a sign, five bits of exponent and ten of fraction.
-fn half(bits: u16) -> f32 {
-    let (exponent, fraction) = (u32::from(bits >> 10 & 0x1f), bits & 0x3ff);
-    let with_exponent = |exponent: u32| f32::from_bits(exponent << 23 | u32::from(fraction) << 13);
-    let size = match exponent {
-        0 => f32::from(fraction) / 16_777_216.0,
-        0x1f => with_exponent(0xff),
-        _ => with_exponent(exponent + 127 - 15),
-    };
-    if bits >> 15 == 0 { size } else { -size }
+impl<'de> Deserializer<'de> for Opaque {
+    type Error = DecodeError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.0.checked_sub(1) {
+            Some(inner) => visitor.visit_newtype_struct(Self(inner)),
+            None => visitor.visit_unit(),
+        }
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
+        tuple tuple_struct map struct enum identifier ignored_any
+    }
 }
 
-#[inline]
-fn utf8(bytes: &[u8]) -> Result<&str> {
-    str::from_utf8(bytes).map_err(|_| DecodeError::malformed("the string is not UTF-8"))
+/// Visits bytes as the list of numbers that they are in JSON.
+fn as_list<'de, V: Visitor<'de>>(bytes: &[u8], visitor: V) -> Result<V::Value> {
+    SeqDeserializer::new(bytes.iter().copied().map(Byte)).deserialize_any(visitor)
+}
+
+/// One number of such a list.
+struct Byte(u8);
+
+impl IntoDeserializer<'_, DecodeError> for Byte {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Byte {
+    type Error = DecodeError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_u64(self.0.into())
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: Name,
+        visitor: V,
+    ) -> Result<V::Value> {
+        if name == RAW_MARKER {
+            return visitor.visit_map(MapDeserializer::new(iter::once((name, self.0.to_string()))));
+        }
+        visitor.visit_newtype_struct(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map
+        struct enum identifier ignored_any
+    }
 }
 
 #[cold]
-fn expected(what: &dyn serde::de::Expected, form: &str) -> DecodeError {
-    DecodeError::malformed(format!("expected {what} as {form}"))
+fn invalid_key(key: &str) -> DecodeError {
+    DecodeError::malformed(format!("the key {key:?} is not a valid number or boolean"))
 }
 
 #[cold]
-fn truncated() -> DecodeError {
-    DecodeError::malformed("the bytes end in the middle of a value")
+fn no_variant(expected: &dyn serde::de::Expected) -> DecodeError {
+    DecodeError::malformed(format!(
+        "expected {expected} as a name or a map with one entry"
+    ))
 }
 
 #[cold]
-fn malformed() -> DecodeError {
-    DecodeError::malformed("an item is malformed or not supported")
+fn unsupported(tag: Option<u64>) -> DecodeError {
+    DecodeError::malformed(match tag {
+        Some(tag) => format!("the tag {tag} is not supported: send the value as JSON would"),
+        None => "an unassigned simple value, or a number of more than 128 bits, is not supported"
+            .to_owned(),
+    })
 }
-
-#[cold]
-fn too_big() -> DecodeError {
-    DecodeError::malformed("a number has more than 128 bits")
-}
-
-/// A time as text, a URI, a UUID, a set, a date as text, and the mark of CBOR itself.
-const PLAIN_TAGS: [u64; 6] = [0, 32, 37, 258, 1004, 55799];

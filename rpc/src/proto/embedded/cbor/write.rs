@@ -4,9 +4,12 @@ use std::{any::type_name, panic::Location};
 
 use serde::{Serialize, Serializer, ser};
 
-use super::head::{
-    ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BYTES, Extras, FALSE, FLOAT_32, FLOAT_64, MAJOR, MAP,
-    NEGATIVE, NULL, SOME, TEXT, TRUE, UNSIGNED, is_nullish,
+use super::{
+    head::{
+        ARRAY, BIG_NEGATIVE, BIG_UNSIGNED, BYTES, FALSE, FLOAT_32, FLOAT_64, MAJOR, MAP, NEGATIVE,
+        NULL, NUMBER_MARKER, RAW_MARKER, SOME, TEXT, TRUE, UNSIGNED, is_blank, is_nullish, widen,
+    },
+    scan::{Item, Scanner},
 };
 
 /// The text with which a type's `Serialize` has failed.
@@ -14,11 +17,19 @@ pub(super) type Error = serde::de::value::Error;
 type Result<T = ()> = std::result::Result<T, Error>;
 type Name = &'static str;
 
+/// Initial capacity for an encoded value. Allocators serve this size from a cache of the thread.
+pub(super) const FIRST_BYTES: usize = 1024;
+
 #[derive(Default)]
 pub(super) struct Writer<E = ()> {
     pub(super) bytes: Vec<u8>,
-    pub(super) extras: Extras,
-    pub(super) editor: E,
+    /// The number of serde_json's markers that were written.
+    pub(super) markers: usize,
+    /// Whether each value must keep one form. Replicas of 0.1.2 compare a stored value with what they would have written.
+    is_stored: bool,
+    /// Position of the last `Some` around a blank value.
+    blank_at: usize,
+    editor: E,
 }
 
 /// Changes the fields of structs after they were written.
@@ -54,6 +65,18 @@ impl Editor for () {
 }
 
 impl<E: Editor> Writer<E> {
+    /// Creates a writer that appends to `bytes`.
+    #[inline]
+    pub(super) const fn new(bytes: Vec<u8>, is_stored: bool, editor: E) -> Self {
+        Self {
+            bytes,
+            markers: 0,
+            is_stored,
+            blank_at: 0,
+            editor,
+        }
+    }
+
     #[inline]
     fn head(&mut self, major: u8, argument: u64) {
         if argument < 24 {
@@ -127,7 +150,44 @@ impl<E: Editor> Writer<E> {
             writer: self,
             announced,
             count: 0,
+            key_at: 0,
         })
+    }
+
+    /// Writes the value of the key at `key_at`.
+    #[inline(always)]
+    fn value<T: Serialize + ?Sized>(&mut self, key_at: usize, value: &T) -> Result {
+        let value_at = self.bytes.len();
+        value.serialize(&mut *self)?;
+        if self.blank_at == value_at {
+            widen(&mut self.bytes, key_at);
+        }
+        Ok(())
+    }
+
+    /// Counts the marker that begins at `start`, or replaces it by its number if that has the same text.
+    ///
+    /// Other markers stay, because they keep the exact text, and because a `RawValue` of 0.1.2 reads nothing else.
+    #[cold]
+    fn marker(&mut self, name: Name, start: usize) {
+        let number = Scanner::new(&self.bytes[start..])
+            .marker()
+            .filter(|_| name == NUMBER_MARKER && !self.is_stored)
+            // Exponents have several spellings.
+            .filter(|text| !text.contains('e'))
+            .and_then(|text| {
+                Item::number(text).filter(|it| it.text().is_some_and(|it| it == text))
+            });
+        let mut plain = <Writer>::default();
+        match number {
+            Some(Item::Unsigned(number)) if number <= u64::MAX.into() => plain.unsigned(number),
+            Some(Item::Negative(number)) if number <= i64::MAX as u128 => {
+                plain.head(NEGATIVE, number as u64)
+            }
+            Some(Item::Double(number)) => plain.fixed(FLOAT_64, number.to_be_bytes()),
+            _ => return self.markers += 1,
+        }
+        self.bytes.splice(start.., plain.bytes);
     }
 
     #[cold]
@@ -174,10 +234,7 @@ impl<'a, E: Editor> Serializer for &'a mut Writer<E> {
         serialize_f64(f64) => |out, value| out.fixed(FLOAT_64, value.to_be_bytes());
         serialize_char(char) => |out, value| out.string(TEXT, value.encode_utf8(&mut [0; 4]).as_bytes());
         serialize_str(&str) => |out, value| out.string(TEXT, value.as_bytes());
-        serialize_bytes(&[u8]) => |out, value| {
-            out.extras.byte_strings += 1;
-            out.string(BYTES, value);
-        };
+        serialize_bytes(&[u8]) => |out, value| out.string(BYTES, value);
         serialize_unit_struct(Name) => |out, _name| out.bytes.push(NULL);
     }
 
@@ -207,7 +264,8 @@ impl<'a, E: Editor> Serializer for &'a mut Writer<E> {
         value.serialize(&mut *self)?;
         if is_nullish(&self.bytes[start..]) {
             self.bytes.splice(start..start, SOME);
-            self.extras.somes += 1;
+        } else if is_blank(&self.bytes[start..]) && !self.is_stored {
+            self.blank_at = start;
         }
         Ok(())
     }
@@ -242,49 +300,94 @@ pub(super) struct Parts<'a, E: Editor> {
     head: std::ops::Range<usize>,
     announced: usize,
     count: usize,
+    /// Position of the last key of a map.
+    key_at: usize,
+}
+
+impl<E: Editor> Parts<'_, E> {
+    #[inline(always)]
+    fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        self.count += 1;
+        value.serialize(&mut *self.writer)
+    }
+
+    // Inlined, so that the name is a constant.
+    #[inline(always)]
+    #[track_caller]
+    fn field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result {
+        let writer = &mut *self.writer;
+        let key_at = writer.bytes.len();
+        writer.string(TEXT, name.as_bytes());
+        let field = Field {
+            name,
+            type_name: type_name::<T>(),
+            written_by: Location::caller(),
+            key_at,
+            value_at: writer.bytes.len(),
+        };
+        writer.value(key_at, value)?;
+        self.count += usize::from(writer.editor.edit(&mut self.of, field, &mut writer.bytes));
+        if matches!(name, RAW_MARKER | NUMBER_MARKER) && (self.count, self.announced) == (1, 1) {
+            writer.marker(name, self.head.start);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn close(self) -> Result {
+        if self.count != self.announced {
+            self.writer.correct_head(self.head, self.count);
+        }
+        Ok(())
+    }
 }
 
 macro_rules! parts {
-    ($($trait:ident { $($method:ident($($name:ident)?) counts $count:literal)+ })*) => {$(
+    ($($trait:ident: $method:ident($($name:ident)?) => $write:ident;)*) => {$(
         impl<E: Editor> ser::$trait for Parts<'_, E> {
             type Ok = ();
             type Error = Error;
 
-            // Inlined, so that the length of a name is a constant.
-            $(#[inline(always)]
+            #[inline(always)]
             #[track_caller]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
-                self.count += $count;
-                $(
-                    let key_at = self.writer.bytes.len();
-                    self.writer.string(TEXT, $name.as_bytes());
-                    let value_at = self.writer.bytes.len();
-                )?
-                value.serialize(&mut *self.writer)?;
-                $(
-                    let field = Field { name: $name, type_name: type_name::<T>(), written_by: Location::caller(), key_at, value_at };
-                    self.count -= usize::from(!self.writer.editor.edit(&mut self.of, field, &mut self.writer.bytes));
-                )?
-                Ok(())
-            })+
+                self.$write($($name,)? value)
+            }
 
             #[inline]
             fn end(self) -> Result {
-                if self.count != self.announced {
-                    self.writer.correct_head(self.head, self.count);
-                }
-                Ok(())
+                self.close()
             }
         }
     )*};
 }
 
 parts! {
-    SerializeSeq { serialize_element() counts 1 }
-    SerializeTuple { serialize_element() counts 1 }
-    SerializeTupleStruct { serialize_field() counts 1 }
-    SerializeTupleVariant { serialize_field() counts 1 }
-    SerializeMap { serialize_key() counts 1 serialize_value() counts 0 }
-    SerializeStruct { serialize_field(name) counts 1 }
-    SerializeStructVariant { serialize_field(name) counts 1 }
+    SerializeSeq: serialize_element() => element;
+    SerializeTuple: serialize_element() => element;
+    SerializeTupleStruct: serialize_field() => element;
+    SerializeTupleVariant: serialize_field() => element;
+    SerializeStruct: serialize_field(name) => field;
+    SerializeStructVariant: serialize_field(name) => field;
+}
+
+impl<E: Editor> ser::SerializeMap for Parts<'_, E> {
+    type Ok = ();
+    type Error = Error;
+
+    #[inline]
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result {
+        self.key_at = self.writer.bytes.len();
+        self.element(key)
+    }
+
+    #[inline]
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        self.writer.value(self.key_at, value)
+    }
+
+    #[inline]
+    fn end(self) -> Result {
+        self.close()
+    }
 }

@@ -84,6 +84,6 @@ fn the_adaptive_choice_leaves_a_side_that_is_away_and_does_not_come_back_for_not
     );
     let changes = timed(&mut driver, 100, 20_000, 10, 10);
     assert!(changes.is_empty(), "{changes:?}");
-    assert!(driver.switch.is_up(Transport::Iroh), "it is back");
+    assert!(driver.switch.side(Transport::Iroh).is_up(), "it is back");
     driver.check("20000 call grpc => grpc\n20000 refuse grpc => iroh");
 }

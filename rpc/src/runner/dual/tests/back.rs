@@ -95,5 +95,5 @@ fn with_both_away_the_preferred_is_tried_and_the_first_to_answer_is_taken() {
          102 tick => nothing
          102 refuse grpc => iroh",
     );
-    assert!(driver.switch.is_up(Transport::Iroh));
+    assert!(driver.switch.side(Transport::Iroh).is_up());
 }

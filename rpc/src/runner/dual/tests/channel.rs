@@ -19,6 +19,7 @@ use crate::{
     CallOptions, Channel, Code, Dispatch, Layer, Memory, Result, Router, Status, Streaming,
     call::{Body, Codec, Method, Request, Response},
     client::Client,
+    dispatch::Terminal,
     fixture::*,
     method::ServiceDescriptor,
     runner::{Carry, Gate, Migration, MigrationStrategy, Prefer, Transport},
@@ -96,6 +97,12 @@ impl Dispatch for Side {
         }
     }
 
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for Side {
     fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
         self.server.codec(service)
     }
@@ -452,8 +459,9 @@ async fn a_handler_that_is_unavailable_does_not_move_the_others() {
                 _ => self.0.dispatch(request).await,
             }
         }
-        fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-            self.0.codec(service)
+
+        fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+            Some(&self.0)
         }
     }
     let bed = bed_with(DualConfig::default(), Migration::default(), |_, router| {
@@ -709,7 +717,7 @@ async fn a_dropped_call_is_dropped_on_whichever_side_it_is() {
 async fn a_stream_that_is_open_goes_on_when_its_side_is_given_up() {
     let bed = bed();
     bed.works().await;
-    let (sender, lines) = Streaming::channel(1);
+    let (sender, lines) = Streaming::strict_channel(1);
     let mut said = bed.client.chat(lines).await.unwrap();
     for _ in 0..3 {
         sender.send("a".into()).await.unwrap();

@@ -4,13 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::super::{
-    config::DualConfig,
-    counts::Counts,
-    switch::{Actions, Switch},
-};
+use super::super::{config::DualConfig, switch::Switch};
 use crate::{
     backoff::Backoff,
+    connection::{Answer, Counts},
     runner::{Prefer, Transport},
     status::Status,
 };
@@ -93,16 +90,23 @@ impl Driver {
                     .refused(transport(), &reason, epoch, now, u64::MAX);
             }
             "good" => {
-                let result = Ok(millis(number(4)));
+                let result = Answer::Serving(millis(number(4)));
                 self.switch
                     .finish_probe(transport(), number(3), result, compare, now, u64::MAX);
             }
             "bad" => {
-                let result = Err(Status::unavailable("bad"));
+                let result = Answer::Bad(Status::unavailable("bad"));
                 self.switch
                     .finish_probe(transport(), number(3), result, compare, now, u64::MAX);
             }
-            "over" => self.switch.abandon_probe(transport(), number(3), now),
+            "over" => self.switch.finish_probe(
+                transport(),
+                number(3),
+                Answer::Missing,
+                compare,
+                now,
+                u64::MAX,
+            ),
             "tick" => return self.tick(number(0)),
             "ticks" => {
                 while self.ticked + 50 < number(0) {
@@ -122,10 +126,25 @@ impl Driver {
     fn tick(&mut self, at: u64) -> String {
         self.ticked = at;
         let now = self.start + millis(at);
-        let actions = self.switch.tick(self.counts, now, u64::MAX);
-        let next = actions.next.map(|next| next - self.start);
-        self.next = next.map_or(u64::MAX, |next| next.as_millis() as u64);
-        said(&actions)
+        let (mut parts, mut next) = (Vec::new(), None);
+        for transport in Transport::ALL {
+            let tick = self.switch.tick(transport, self.counts, now, u64::MAX);
+            next = next.into_iter().chain(tick.next).min();
+            if let Some(number) = tick.probe {
+                parts.push(format!("ask {} {number}", transport.name()));
+            }
+            if self.switch.is_given_up(transport) && self.counts[transport.index()].waiting() > 0 {
+                parts.push(format!("give up {}", transport.name()));
+            }
+        }
+        self.next = next.map_or(u64::MAX, |next| (next - self.start).as_millis() as u64);
+        if next.is_none() {
+            parts.push("sleep".to_owned());
+        }
+        if parts.is_empty() {
+            return "nothing".to_owned();
+        }
+        parts.join(", ")
     }
 
     /// Makes and answers a call in each tick between `from` and `to`, and answers all probes. Returns the probes.
@@ -142,25 +161,6 @@ impl Driver {
         }
         asked
     }
-}
-
-fn said(actions: &Actions) -> String {
-    let mut parts = Vec::new();
-    for transport in Transport::ALL {
-        if let Some(number) = actions.probe[transport.index()] {
-            parts.push(format!("ask {} {number}", transport.name()));
-        }
-        if actions.give_up[transport.index()] {
-            parts.push(format!("give up {}", transport.name()));
-        }
-    }
-    if actions.next.is_none() {
-        parts.push("sleep".to_owned());
-    }
-    if parts.is_empty() {
-        return "nothing".to_owned();
-    }
-    parts.join(", ")
 }
 
 /// Returns the probes that a tick requests.

@@ -56,8 +56,10 @@ fn a_side_that_takes_long_to_answer_is_waited_for_longer() {
          405 ticks => give up iroh
          455 good iroh 3 250 => grpc",
     );
-    let response_time = &driver.switch.side(Transport::Iroh).response_time();
-    assert_eq!(response_time.timeout(millis(500)), millis(500));
+    assert_eq!(
+        driver.switch.side(Transport::Iroh).probe_timeout(),
+        millis(500)
+    );
 }
 
 #[test]

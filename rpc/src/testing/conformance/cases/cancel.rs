@@ -67,7 +67,7 @@ pub(super) async fn a_response_stream_dropped_unread_drops_its_handler(bed: &Tes
 
 pub(super) async fn a_dropped_call_with_requests_drops_its_handler(bed: &TestBed) {
     let cx = bed.cx.clone();
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let begun = async {
         sender.send(item(0, 8)).await.unwrap();
         bed.subject.taken.reaches(1).await;
@@ -92,7 +92,7 @@ pub(super) async fn a_call_with_requests_that_are_always_ready(bed: &TestBed) {
 
 pub(super) async fn a_dropped_exchange_drops_its_handler(bed: &TestBed) {
     let cx = bed.cx.clone();
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let mut responses = bed.client.chat(&cx, requests).await.unwrap();
     sender.send(item(0, 8)).await.unwrap();
     let item = soon("the echo", responses.next()).await;
@@ -111,7 +111,7 @@ pub(super) async fn a_dropped_exchange_that_was_not_answered(bed: &TestBed) {
     drop_when(client.chat(&cx, requests), bed.subject.started.reaches(1)).await;
     bed.subject.dropped.reaches(1).await;
     // The client has already received its response stream.
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = soon("a stream", client.chat(&cx, requests)).await;
     bed.subject.started.reaches(2).await;
     drop(responses);

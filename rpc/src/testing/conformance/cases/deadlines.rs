@@ -98,7 +98,7 @@ pub(super) async fn over_items_that_came_in_time(bed: &TestBed) {
 
 pub(super) async fn over_a_whole_request_stream(bed: &TestBed) {
     let client = within(&bed.client, DEADLINE);
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let cx = bed.cx.clone();
     let (total, ()) = soon("the deadline", async {
         tokio::join!(client.take(&cx, requests), async {
@@ -114,7 +114,7 @@ pub(super) async fn over_a_whole_request_stream(bed: &TestBed) {
 
 pub(super) async fn over_both_streams(bed: &TestBed) {
     let client = within(&bed.client, STREAM_DEADLINE);
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let cx = bed.cx.clone();
     let (status, ()) = soon("the deadline", async {
         tokio::join!(

@@ -68,7 +68,7 @@ pub(super) async fn after_some_items(bed: &TestBed) {
 pub(super) async fn in_the_middle_of_an_exchange(bed: &TestBed) {
     let fail = Action::Fail(Status::out_of_range("enough"));
     let client = bed.plan(Plan::during([Action::Items(1, 8), fail]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let mut responses = client.chat(&bed.cx, requests).await.unwrap();
     responses.next().await.unwrap().unwrap();
     let status = soon("the error", responses.next()).await;
@@ -91,7 +91,7 @@ pub(super) async fn before_the_answer_to_an_exchange_that_is_open(bed: &TestBed)
     ]));
     let seen = ResponseMetadata::new();
     let client = client.with(CallOptions::new().capture(&seen));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = soon("a stream", client.chat(&bed.cx, requests)).await;
     let mut responses = responses.unwrap();
     sender.send(item(0, 8)).await.unwrap();
@@ -106,7 +106,7 @@ pub(super) async fn before_the_answer_to_an_exchange_that_is_open(bed: &TestBed)
 
     // The same applies to an error of the client's request stream.
     let client = bed.plan(Plan::before([Action::Read(1), Action::Hang]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = soon("a stream", client.chat(&bed.cx, requests)).await;
     sender
         .fail(Status::data_loss("the disk is gone"))
@@ -121,7 +121,7 @@ pub(super) async fn before_the_answer_to_an_exchange_that_is_open(bed: &TestBed)
 pub(super) async fn while_the_requests_go_on(bed: &TestBed) {
     let fail = Action::Fail(Status::failed_precondition("not now"));
     let client = bed.plan(Plan::before([Action::Read(2), fail]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let cx = bed.cx.clone();
     let (total, ()) = soon("an early error", async {
         tokio::join!(client.take(&cx, requests), async {

@@ -68,7 +68,7 @@ pub(super) async fn large_items_in_streams(bed: &TestBed) {
 }
 
 pub(super) async fn ping_pong(bed: &TestBed) {
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = bed.client.chat(&bed.cx, requests);
     let mut responses = soon("the head of a response, before any request", responses)
         .await
@@ -78,13 +78,13 @@ pub(super) async fn ping_pong(bed: &TestBed) {
         let answer = soon("the answer to the one request", responses.next()).await;
         assert_eq!(number(&answer.unwrap().unwrap()), expected);
     }
-    drop(sender);
+    sender.finish();
     assert!(soon("the end", responses.next()).await.is_none());
 }
 
 pub(super) async fn a_server_speaks_first(bed: &TestBed) {
     let client = bed.plan(Plan::during([Action::Items(3, 8), Action::Echo]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let mut responses = client.chat(&bed.cx, requests).await.unwrap();
     for expected in 0..3 {
         let item = soon("what the server says unasked", responses.next()).await;
@@ -105,7 +105,7 @@ pub(super) async fn a_client_speaks_first(bed: &TestBed) {
         during: vec![Action::Items(1, 8), Action::Echo],
     });
     let client = client.with(CallOptions::new().capture(&seen));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = client.chat(&bed.cx, requests);
     let mut responses = soon("a stream whose server has said nothing yet", responses)
         .await
@@ -120,19 +120,19 @@ pub(super) async fn a_client_speaks_first(bed: &TestBed) {
         let answer = soon("the echo", responses.next()).await;
         assert_eq!(number(&answer.unwrap().unwrap()), expected);
     }
-    drop(sender);
+    sender.finish();
     assert!(soon("the end", responses.next()).await.is_none());
     assert_eq!(bed.subject.dropped.get(), 0);
 
     // The requests must be sent even if the client does not poll the response stream.
     let client = bed.plan(Plan::before([Action::Read(100)]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = soon("another stream", client.chat(&bed.cx, requests)).await;
     for number in 0..100 {
         let sent = soon("room for a request", sender.send(item(number, 8)));
         sent.await.unwrap();
     }
-    drop(sender);
+    sender.finish();
     let rest = soon("the end", responses.unwrap().collect()).await;
     assert!(rest.unwrap().is_empty());
 }
@@ -156,7 +156,7 @@ pub(super) async fn half_close(bed: &TestBed) {
 
 pub(super) async fn an_answer_before_the_requests_have_ended(bed: &TestBed) {
     let client = bed.plan(Plan::before([Action::Read(2), Action::Answer(8)]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let cx = bed.cx.clone();
     let (total, ()) = soon("an early answer", async {
         tokio::join!(client.take(&cx, requests), async {
@@ -175,7 +175,7 @@ pub(super) async fn an_answer_before_the_requests_have_ended(bed: &TestBed) {
 
 pub(super) async fn responses_that_end_before_the_requests(bed: &TestBed) {
     let client = bed.plan(Plan::during([Action::Items(2, 8)]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let responses = client.chat(&bed.cx, requests).await.unwrap();
     let items = soon("responses that end early", responses.collect()).await;
     assert_eq!(items.unwrap().len(), 2);
@@ -224,7 +224,7 @@ pub(super) async fn an_error_in_the_requests_is_the_result_of_the_call(bed: &Tes
 pub(super) async fn a_cut_request_stream_is_not_a_good_end(bed: &TestBed) {
     // If the client does not end its request stream properly, the reader must receive an error, even if another task reads the requests.
     let client = bed.plan(Plan::before([Action::Delegate]));
-    let (sender, requests) = Streaming::channel(1);
+    let (sender, requests) = Streaming::strict_channel(1);
     let cx = bed.cx.clone();
     {
         let call = client.take(&cx, requests);

@@ -7,7 +7,7 @@ use std::{
     mem,
     pin::Pin,
     ptr,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -22,18 +22,17 @@ use http::{
 use http_body::{Body as HttpBody, Frame};
 use tokio::time::{self, Instant};
 
-use super::confirm::Probe;
 use crate::{
-    call::{Body, Compression, Method, Request, Response},
+    call::{Amount, Body, Compression, Method, Part, Request, Response},
     codec::Codec,
     dispatch::BoxFuture,
     metadata::Metadata,
-    registry::Registry,
+    method::MethodDescriptor,
     status::{Result, Status},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{
-            Inbound, Next, Outbound, PREFIX_BYTES, Responses, Side, claim,
+            Inbound, Outbound, PREFIX_BYTES, Responses, Side, claim,
             encoding::{self, Encoding},
             headers::{
                 self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, PRIORITY, is_grpc,
@@ -181,10 +180,13 @@ fn head(
             headers.insert(GRPC_TIMEOUT, value);
         }
     }
-    if request.extension::<Probe>().is_some() {
+    if request.state.rare().is_some_and(|rare| rare.is_probe) {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static("blixard-probe"));
     } else if let Some(encoding) = options.encoding(request) {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
+    }
+    if request.state.is_for_another() {
+        headers.insert(headers::FORWARDED, HeaderValue::from_static("1"));
     }
     if let Some(accepted) = &options.accept_header {
         headers.insert(GRPC_ACCEPT_ENCODING, accepted.clone());
@@ -196,6 +198,15 @@ fn head(
     if usual.unwrap_or_default() != request.priority {
         let name = priority_name(request.priority);
         headers.insert(PRIORITY, HeaderValue::from_static(name));
+    }
+    if request.method.descriptor().map_or_else(
+        || request.state.is_for_another(),
+        |method| method.error.is_some(),
+    ) {
+        headers.insert(
+            headers::LONG_DETAILS,
+            const { HeaderValue::from_static("1") },
+        );
     }
     claim::write(request, headers);
     headers::write(&request.metadata, headers);
@@ -210,15 +221,7 @@ fn head(
 }
 
 fn uri(method: &Method, origin: &Origin) -> Result<Uri> {
-    static PARSED: Registry<usize, OnceLock<Option<PathAndQuery>>> = Registry::new();
-    let parsed = method.descriptor().and_then(|method| {
-        let parse = || PathAndQuery::from_maybe_shared(Bytes::from_static(method.path.as_bytes()));
-        PARSED
-            .of(ptr::from_ref(method).addr())
-            .get_or_init(|| parse().ok())
-            .clone()
-    });
-    let path = match (parsed, method.path()) {
+    let path = match (method.descriptor().and_then(parsed_path), method.path()) {
         (Some(parsed), _) => parsed,
         // `http` would drop the fragment, and another method would answer.
         (None, path) if path.contains('#') => {
@@ -235,6 +238,19 @@ fn uri(method: &Method, origin: &Origin) -> Result<Uri> {
     parts.authority.clone_from(&origin.authority);
     Uri::from_parts(parts)
         .map_err(|error| Status::invalid_argument(format!("invalid address for a call: {error}")))
+}
+
+/// Returns the path of a method that its service lists. The paths of a service are parsed once.
+fn parsed_path(method: &MethodDescriptor) -> Option<PathAndQuery> {
+    let service = method.service();
+    if !ptr::eq(service.methods.get(method.index)?, method) {
+        return None;
+    }
+    let parse = |method: &MethodDescriptor| {
+        PathAndQuery::from_maybe_shared(Bytes::from_static(method.path.as_bytes())).ok()
+    };
+    let paths = &service.cache.paths;
+    paths.get_or_init(|| service.methods.iter().map(parse).collect())[method.index].clone()
 }
 
 /// Inserts the path of an origin before the path of a call.
@@ -352,11 +368,14 @@ impl PendingCall {
             .method
             .descriptor()
             .is_some_and(|method| !method.shape.server_streams());
+        // Such a response consists of the details of its error.
+        let single = single || headers::find(&parts.headers, &headers::LONG_DETAILS).is_some();
         if single
             && first.is_none()
             && self.compression.is_none()
-            && let Some((mut message, trailers)) =
-                body.take_with_trailers(|chunk| is_one_message(chunk, self.limit_bytes))
+            && let Some((mut message, trailers)) = body.take_with_trailers(|chunk| {
+                is_one_message(chunk, self.limit_bytes) && chunk.get(PREFIX_BYTES) != Some(&0)
+            })
         {
             let end = status::read(&trailers).ok_or_else(|| status::missing(self.path()))?;
             let trailers = end.map_err(|status| self.path().ended_with(status))?;
@@ -485,16 +504,19 @@ where
 {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response>> {
         let got = loop {
-            match (ready!(self.responses.poll(cx))?, self.message.take()) {
-                (Next::Message(message), None) => self.message = Some(message),
-                (Next::End(trailers), Some(message)) => {
+            match (
+                ready!(self.responses.poll(cx, Amount::One))?,
+                self.message.take(),
+            ) {
+                (Part::Messages(mut one), None) => self.message = one.next(),
+                (Part::End(trailers), Some(message)) => {
                     return Poll::Ready(Ok(Response {
                         metadata: mem::take(&mut self.metadata),
                         body: Body::one(message).with_trailers(trailers),
                     }));
                 }
-                (Next::End(_), None) => break "none",
-                (Next::Message(_), Some(_)) => break "more than one",
+                (Part::End(_), None) => break "none",
+                (Part::Messages(_), Some(_)) => break "more than one",
             }
         };
         Poll::Ready(Err(Status::unimplemented(format!(

@@ -29,9 +29,6 @@ use crate::{
 #[derive(Clone, Default)]
 pub(super) struct Confirmed(Arc<Mutex<HashSet<String>>>);
 
-/// Extension of the request that is the probe.
-pub(super) struct Probe;
-
 impl Confirmed {
     /// Marks an unconfirmed refusal as not accepted if it comes from the server. `call` sends the probe.
     pub(super) async fn check<F: Future<Output = Result<Response>>>(
@@ -42,12 +39,8 @@ impl Confirmed {
     ) -> Status {
         let (service, _) = method.path().rsplit_once('/').unwrap_or_default();
         if !lock(&self.0).contains(service) {
-            let mut probe = Request::by_path(format!("{service}/blixard-probe"), Body::empty());
-            // A proxy may need the metadata to authorize or route the probe.
-            probe.metadata = metadata;
-            probe.priority = Priority::Critical;
-            probe.set_extension(Probe);
-            let answer = timeout(PROBE_TIMEOUT, call(probe)).await;
+            let answer =
+                timeout(PROBE_TIMEOUT, call(probe(&method, metadata, Body::empty()))).await;
             if !matches!(answer, Ok(Err(answer)) if answer.is_unconfirmed()) {
                 return status.with_accepted();
             }
@@ -59,6 +52,17 @@ impl Confirmed {
         }
         status.with_not_accepted()
     }
+}
+
+/// Returns a request that every server of this method rejects before a handler runs.
+pub(super) fn probe(method: &Method, metadata: Metadata, body: Body) -> Request {
+    let (service, _) = method.path().rsplit_once('/').unwrap_or_default();
+    let mut probe = Request::by_path(format!("{service}/blixard-probe"), body);
+    // A proxy may need the metadata to authorize or route the probe.
+    probe.metadata = metadata;
+    probe.priority = Priority::Critical;
+    probe.state.rare_mut().is_probe = true;
+    probe
 }
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,19 +22,21 @@ use tokio::{
 
 use super::{
     call::{MessageOptions, Origin},
-    confirm::Confirmed,
+    cancellations::Cancellations,
+    confirm::{Confirmed, probe},
     streams::Streams,
 };
 use crate::platform::{self, Handle};
 use crate::{
-    admission::{Place, Places},
-    call::{Method, Request, Response, Unsent},
+    admission::{CallLimiter, LimiterPermit},
+    call::{Body, Method, Request, Reroute, Response},
     connection::Destination,
     connection::{ChannelState, NetworkPath},
     connection::{Lifecycle, Phase},
-    dispatch::{Dispatch, Refused},
-    metadata::CONNECTION_REFUSED,
+    dispatch::{Dispatch, Refused, Terminal},
+    metadata::{CONNECTION_REFUSED, Metadata},
     method::Priority,
+    oneway::Permits,
     status::{Result, Status},
     transport::grpc::{
         config::KeepAlive,
@@ -44,7 +46,6 @@ use crate::{
         },
         tcp::Tcp,
     },
-    transport::oneway::OnewayCalls,
 };
 
 /// An open connection to a gRPC server. Clones share the same connection.
@@ -74,9 +75,10 @@ struct Inner {
 
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
     /// priorities.
-    places: Arc<Places>,
-    oneway: Arc<OnewayCalls>,
+    places: Arc<CallLimiter>,
+    oneway: Arc<Permits>,
     confirmed: Confirmed,
+    cancellations: Cancellations,
     addresses: Option<(SocketAddr, SocketAddr)>,
     lifecycle: Arc<Lifecycle>,
     /// Notifies the connection's task when the last clone of the connection is dropped.
@@ -124,11 +126,13 @@ impl GrpcConnection {
             ))
         });
         let max_calls = send.current_max_send_streams();
-        let places = Arc::new(Places::new(for_most_calls(max_calls)));
+        let places = Arc::new(CallLimiter::new(for_most_calls(max_calls)));
         let lifecycle = Arc::new(Lifecycle::new(Destination::default()));
         lifecycle.enter(Phase::Ready);
         let (handles, handles_dropped) = oneshot::channel();
+        let cancellations = Cancellations::default();
         let streams = Streams {
+            cancelled: cancellations.counter(),
             send,
             receive_buffer: Arc::clone(&receive_buffer),
             origin,
@@ -153,8 +157,9 @@ impl GrpcConnection {
         Ok(Self(Arc::new(Inner {
             streams,
             places,
-            oneway: OnewayCalls::new(lifecycle.destination.clone()),
+            oneway: Permits::new(lifecycle.destination.clone()),
             confirmed: Confirmed::default(),
+            cancellations,
             addresses,
             lifecycle,
             _handles: handles,
@@ -194,6 +199,16 @@ impl GrpcConnection {
             let inner = &self.0;
             let place = self.place(WaitingCall::of(&request)).await?;
             let head = (request.method.clone(), request.metadata.clone());
+            if self.has_too_many_cancellations() {
+                Box::pin(
+                    request
+                        .attempt
+                        .reroute
+                        .clone()
+                        .wait(self.confirm_cancellations(&head)),
+                )
+                .await?;
+            }
             // Boxed, so that the futures of pools and layers stay small.
             let status = match Box::pin(inner.streams.call(request, place)).await {
                 Err(status) if status.is_unconfirmed() => status,
@@ -213,22 +228,43 @@ impl GrpcConnection {
         }
     }
 
+    fn has_too_many_cancellations(&self) -> bool {
+        let places = &self.0.places;
+        self.0
+            .cancellations
+            .are_too_many(|| (places.taken(), places.limit()))
+    }
+
+    async fn confirm_cancellations(&self, (method, metadata): &(Method, Metadata)) -> Result<()> {
+        while self.has_too_many_cancellations() {
+            let send = || {
+                // The message ends a run of empty calls, which a server also counts.
+                let (streams, probe) = (
+                    self.0.streams.clone(),
+                    probe(method, metadata.clone(), Body::one(Bytes::new())),
+                );
+                async move { drop(streams.call(probe, ()).await) }
+            };
+            self.0.cancellations.confirm(send).await;
+        }
+        Ok(())
+    }
+
     async fn probe(&self, probe: Request) -> Result<Response> {
         let place = self.place(WaitingCall::of(&probe)).await?;
         self.0.streams.call(probe, place).await
     }
 
     async fn call_oneway(&self, request: Request) -> Result<Response> {
-        let this = self.clone();
         let call = |request: Request| async move {
             let refused = request.attempt.executions.send();
-            this.call(request).await.inspect_err(refused)
+            self.call(request).await.inspect_err(refused)
         };
-        self.0.oneway.carry(request, call).await
+        self.0.oneway.call(request, call).await
     }
 
     /// Waits until the server accepts another call on this connection.
-    async fn place(&self, call: WaitingCall<'_>) -> Result<Place> {
+    async fn place(&self, call: WaitingCall<'_>) -> Result<LimiterPermit> {
         let places = &self.0.places;
         let has_place = match call.priority {
             Priority::Critical => places.try_enter_first(),
@@ -238,7 +274,7 @@ impl GrpcConnection {
             // Boxed, since few calls have to wait. Otherwise every call would reserve the memory for this future.
             Box::pin(self.wait_for_place(call)).await?;
         }
-        Ok(Place::entered(places))
+        Ok(LimiterPermit::entered(places))
     }
 
     /// Waits for a place until the call's deadline. The error then names the limit of the server, which the error of the caller's own timer
@@ -250,7 +286,7 @@ impl GrpcConnection {
                 Err(_) => Err(self.retired().await.with_not_accepted()),
             }
         };
-        let mut entered = pin!(call.unsent.clone().wait(entered));
+        let mut entered = pin!(call.reroute.clone().wait(entered));
         let Some(deadline) = call.deadline else {
             return entered.await;
         };
@@ -285,7 +321,7 @@ struct WaitingCall<'a> {
     method: &'a Method,
     priority: Priority,
     deadline: Option<Instant>,
-    unsent: &'a Unsent,
+    reroute: &'a Reroute,
 }
 
 impl<'a> WaitingCall<'a> {
@@ -294,7 +330,7 @@ impl<'a> WaitingCall<'a> {
             method: &request.method,
             priority: request.priority,
             deadline: request.deadline,
-            unsent: &request.attempt.unsent,
+            reroute: &request.attempt.reroute,
         }
     }
 }
@@ -320,6 +356,13 @@ impl Dispatch for GrpcConnection {
         }
     }
 
+    #[inline]
+    fn terminal(&self) -> &dyn Terminal {
+        self
+    }
+}
+
+impl Terminal for GrpcConnection {
     fn destination(&self) -> Option<Destination> {
         Some(self.0.lifecycle.destination.clone())
     }
@@ -420,7 +463,7 @@ struct Monitor {
     receive_buffer: Arc<ReceiveBuffer>,
     /// Number of calls that the server accepts at once.
     max_calls: usize,
-    places: Arc<Places>,
+    places: Arc<CallLimiter>,
     handles_dropped: oneshot::Receiver<()>,
     silence: SilenceMonitor,
     rules: PingRules,

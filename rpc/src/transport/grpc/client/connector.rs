@@ -47,10 +47,13 @@ use crate::{
 };
 
 /// Default time limit for opening a connection, including all handshakes.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The same for a child process or a byte stream. A user may have to type a password for `ssh`.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest part of a host name between two dots (RFC 1035, section 2.3.4).
+const MAX_LABEL_BYTES: usize = 63;
 
 /// Value of the `user-agent` header, in the format that the gRPC specification recommends.
 const USER_AGENT: &str = concat!("grpc-rust-blixard/", env!("CARGO_PKG_VERSION"));
@@ -111,7 +114,7 @@ impl GrpcConnector {
         Self { process, ..self }
     }
 
-    /// Sets the time limit for opening a connection. The default is 5 seconds ([`CONNECT_TIMEOUT`]), and 30 seconds for a
+    /// Sets the time limit for opening a connection. The default is 5 seconds, and 30 seconds for a
     /// child process or a byte stream.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
@@ -173,6 +176,8 @@ impl GrpcConnector {
 
     /// Sets the trusted root certificates for servers at `https` addresses, and the client certificate. Prefer
     /// [`Connecting::tls`](crate::setup::Connecting::tls), unless you use the connector without `connect`.
+    ///
+    /// The connector then refuses every address without TLS.
     #[cfg(feature = "grpc-tls")]
     #[must_use]
     pub fn tls(mut self, tls: ClientTls) -> Self {
@@ -180,9 +185,26 @@ impl GrpcConnector {
         self
     }
 
-    #[cfg(feature = "grpc-tls")]
+    #[allow(clippy::unused_self, reason = "TLS is a feature")]
     pub(crate) const fn has_tls(&self) -> bool {
-        self.tls.is_some()
+        #[cfg(feature = "grpc-tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "grpc-tls"))]
+        false
+    }
+
+    /// Refuses plain text if the connector was given TLS.
+    pub(crate) fn check(&self, peer: &GrpcPeer) -> Result<()> {
+        if peer.is_tls() || !self.has_tls() {
+            return Ok(());
+        }
+        let remedy = if peer.is_local() {
+            "local sockets and byte streams have no TLS, so remove `.tls(..)`".to_owned()
+        } else {
+            format!("write https://{}, or remove `.tls(..)`", peer.authority)
+        };
+        let message = format!("the client was given TLS, but {peer} would be plain text; {remedy}");
+        Err(Status::invalid_argument(message).with_not_accepted())
     }
 
     /// Sets the time for which calls survive an outage. The default is 75 seconds. Pools send new calls elsewhere
@@ -235,19 +257,13 @@ impl GrpcConnector {
         self
     }
 
-    /// Compresses requests with `encoding`, which the servers must support. Prefer
-    /// [`connect(..).compress(..)`](crate::guide::messages#compression), which applies to all transports.
-    #[must_use]
-    pub fn send_compressed(mut self, encoding: Encoding) -> Self {
-        Arc::make_mut(&mut self.options).set_send(encoding);
-        self
-    }
-
     /// Opens a single connection to `peer`. The connection is not reopened after it ends.
     ///
     /// # Errors
-    /// Returns `UNAVAILABLE` with the reason if the connection cannot be opened.
+    /// Returns `UNAVAILABLE` with the reason if the connection cannot be opened, and `INVALID_ARGUMENT` if the connector has TLS and
+    /// the address has none.
     pub async fn dial(&self, peer: &GrpcPeer) -> Result<GrpcConnection> {
+        self.check(peer)?;
         let refusal = OnceLock::new();
         let limit = self.timeout(peer);
         let dialled = timeout(limit, self.open(peer, &refusal)).await;
@@ -288,7 +304,9 @@ impl GrpcConnector {
         &self,
         io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<GrpcConnection> {
-        let settings = self.settings(&"http://localhost".parse()?, None, &io);
+        let peer = "http://localhost".parse()?;
+        self.check(&peer)?;
+        let settings = self.settings(&peer, None, &io);
         let opened = GrpcConnection::open(io, settings, self.ping_rules.clone()).await;
         opened.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -313,10 +331,12 @@ impl GrpcConnector {
             return Err("a server proves its key (GrpcPeer::key) only with TLS; call it at an https address".into());
         }
         #[cfg(feature = "testing")]
-        if let Some(process) = &self.process {
+        if let Some(process) = &self.process
+            && !peer.local.as_ref().is_some_and(LocalTarget::is_own_stream)
+        {
             if peer.is_tls() || peer.is_local() {
                 return Err(
-                    "a simulation has neither TLS nor Unix sockets or other local streams; use an http address".into(),
+                    "a simulation has no TLS, no local sockets and no child processes; use an http address".into(),
                 );
             }
             let to = peer
@@ -450,7 +470,7 @@ impl GrpcConnector {
         }
         let _ = refusal;
         Err(
-            "an https address needs TLS: enable the feature grpc-tls, and set GrpcConnector::tls"
+            "an https address needs TLS: enable the feature grpc-tls, and set GrpcConnector::tls; for plain text, write http://"
                 .into(),
         )
     }
@@ -500,7 +520,7 @@ impl Connect for GrpcConnector {
 
 /// Address of a server: `http://host:port`, or `https://host:port` for TLS. The default port is 80 or 443. On Unix, `unix:path` is a
 /// socket in the file system, and `local:name` is a [local socket](crate::guide::local) on any system.
-/// `dns:///host:port` uses TLS on port 443, which is its default port.
+/// `dns:///host:port` uses TLS, except for a host on loopback with another port than the default, 443.
 ///
 /// A host name may resolve to several addresses. [`GrpcConnector::dial`] connects to the first address that responds. A
 /// [`Pool`](crate::Pool) connects to all of them.
@@ -519,18 +539,23 @@ impl GrpcPeer {
     /// Returns a server that runs as a child process. Prefer [`Connecting::child`](crate::setup::Connecting::child), which keeps a pool
     /// from ending an idle child or starting a second.
     ///
-    /// Each connection starts `command`, and errors call the server `name`.
+    /// The first connection starts `command`. After its end, connecting fails, because another child would lack its state. Errors call the
+    /// server `name`.
     #[must_use]
     pub fn child(name: impl Into<String>, command: std::process::Command) -> Self {
-        Self::local(LocalTarget::child(name.into(), command))
+        Self::local(LocalTarget::child(name.into(), command, false))
     }
 
     /// Waits until the processes of a [`child`](Self::child) have exited. Call it after you have closed the channel.
     ///
     /// A child that stays is killed after 5 seconds. The wait ends after 6 seconds if a call is still in flight.
-    pub async fn exited(&self) {
-        if let Some(target) = &self.local {
-            target.closed().await;
+    ///
+    /// # Errors
+    /// Fails unless the child has exited with status 0.
+    pub async fn exited(&self) -> Result<()> {
+        match &self.local {
+            Some(target) => target.closed().await,
+            None => Ok(()),
         }
     }
 
@@ -576,6 +601,13 @@ impl GrpcPeer {
     pub fn proxy(&self) -> Result<Option<String>> {
         let proxy = self.find_proxy().map_err(Status::invalid_argument)?;
         Ok(proxy.map(|it| it.to_string()))
+    }
+
+    fn is_loopback(&self) -> bool {
+        match self.host().parse::<IpAddr>() {
+            Ok(ip) => ip.to_canonical().is_loopback(),
+            Err(_) => self.host().eq_ignore_ascii_case("localhost"),
+        }
     }
 
     fn find_proxy(&self) -> Result<Option<Proxy>, String> {
@@ -686,6 +718,16 @@ impl TryFrom<Uri> for GrpcPeer {
         if authority.as_str().contains('@') {
             return Err(invalid("it contains a user name"));
         }
+        // A ticket would otherwise reach name servers, proxies and logs.
+        if authority
+            .host()
+            .split('.')
+            .any(|label| label.len() > MAX_LABEL_BYTES)
+        {
+            return Err(invalid(
+                "its host is too long for a name, and a ticket needs no scheme",
+            ));
+        }
         let port = authority.as_str().strip_prefix(authority.host());
         let has_port = port.is_some_and(|port| !port.is_empty());
         if has_port && authority.port_u16().is_none_or(|port| port == 0) {
@@ -722,7 +764,7 @@ impl FromStr for GrpcPeer {
             if peer.authority.port().is_none() {
                 peer = format!("https://{}:443", peer.authority).parse()?;
             }
-            let is_tls = peer.port() == 443;
+            let is_tls = peer.port() == 443 || !peer.is_loopback();
             return Ok(peer.with_tls(is_tls));
         }
         // `http` would drop the rest. The text is not repeated, since `#` may be in a password.
@@ -780,6 +822,12 @@ mod tests {
             ("https://example.org", "example.org", 443, true),
             ("http://[::1]:7/", "::1", 7, false),
             ("http://example.org", "example.org", 80, false),
+            ("dns:///example.org:50051", "example.org", 50051, true),
+            ("dns:192.0.2.1:80", "192.0.2.1", 80, true),
+            ("dns:///localhost.example:7", "localhost.example", 7, true),
+            ("dns:///localhost", "localhost", 443, true),
+            ("dns:///localhost:7", "localhost", 7, false),
+            ("dns:///[::1]:7", "::1", 7, false),
         ] {
             let peer: GrpcPeer = text.parse().unwrap();
             assert_eq!((peer.host(), peer.port(), peer.is_tls()), (host, port, tls));

@@ -9,7 +9,7 @@ use crate::{
     peers::Session,
     platform::lock,
     text::warn,
-    transport::grpc::protocol::headers::{GRPC_ACCEPT_ENCODING, encodings},
+    transport::grpc::protocol::headers::{FORWARDED, GRPC_ACCEPT_ENCODING, encodings},
 };
 
 /// The parts of a request that are not metadata.
@@ -25,7 +25,7 @@ impl Caller {
         warn_of_hidden_values(request);
         let caller = request.extension::<HttpCaller>();
         let mut extensions = caller
-            .and_then(|it| Some(it.for_tonic.as_ref()?.0.clone()))
+            .and_then(|it| it.for_tonic.as_deref().cloned())
             .unwrap_or_default();
         extensions.extend(request.extension().cloned().unwrap_or_default());
         extensions.insert(request.peer.clone());
@@ -54,6 +54,8 @@ impl Caller {
             request.headers_mut().remove(&name);
             request.headers_mut().extend(value.map(|it| (name, it)));
         }
+        // The service is a handler of this server. The session among the extensions says whether the call was forwarded.
+        request.headers_mut().remove(FORWARDED);
         let scheme = if is_tls(&self.extensions) {
             "https"
         } else {
@@ -93,7 +95,7 @@ fn warn_of_hidden_values(request: &Request) {
         // `set_http_extension` adds the value and then its copy.
         let is_visible =
             mem::replace(&mut is_copied, name == type_name::<http::Extensions>()) || is_copied;
-        if !is_visible && !name.contains("blixard_rpc::") && lock(&NAMED).insert(name) {
+        if !is_visible && lock(&NAMED).insert(name) {
             warn(&format!(
                 "services of tonic do not see the extension `{name}` of a layer: set it with `Request::set_http_extension` instead of `set_extension`"
             ));

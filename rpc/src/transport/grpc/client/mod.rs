@@ -1,6 +1,7 @@
 //! gRPC clients: connections that this crate opens itself, and calls over services of tower.
 
 mod call;
+mod cancellations;
 mod confirm;
 mod connection;
 mod connector;
@@ -15,6 +16,6 @@ mod tunnel;
 
 pub use self::{
     connection::GrpcConnection,
-    connector::{CONNECT_TIMEOUT, GrpcConnector, GrpcPeer},
+    connector::{GrpcConnector, GrpcPeer},
     tower::Grpc,
 };

@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicUsize},
     task::{Context, Waker},
 };
 
@@ -15,9 +15,13 @@ use h2::{
 use sync_wrapper::SyncWrapper;
 use tokio::task::AbortHandle;
 
-use super::call::{MessageOptions, Origin, PendingCall, encode_request};
+use super::{
+    call::{MessageOptions, Origin, PendingCall, encode_request},
+    cancellations::Unanswered,
+};
+use crate::oneway::Delivery;
 use crate::{
-    call::{Delivery, KeepsSending, Request, Response},
+    call::{Request, Response},
     platform::Handle,
     status::Result,
     transport::grpc::{
@@ -41,6 +45,8 @@ pub(super) struct Streams {
     pub(super) runtime: Handle,
     /// Random number, from which the lines of one-way calls take their names.
     pub(super) id: u64,
+    /// The counter of [`Cancellations`](super::cancellations::Cancellations).
+    pub(super) cancelled: Arc<AtomicUsize>,
 }
 
 impl Streams {
@@ -50,20 +56,23 @@ impl Streams {
         request: Request,
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
-        let keeps_sending = request.extension::<KeepsSending>().is_some();
+        let keeps_sending = request.state.keeps_sending();
         let mut on_sent = request.is_oneway().then(|| Delivery::on_sent(&request));
         let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
+        let unanswered = Unanswered(&self.cancelled);
         let pumping = &mut pump;
         let head = poll_fn(move |cx| {
             pumping.take_if(|pump| pump.poll(cx).is_ready());
-            // The server reads one message of a line at a time. Later ones would only take the window from this one.
+            // The server reads one message of a sequence at a time. Later ones would only take the window from this one.
             if let Some(on_sent) = on_sent.take_if(|_| pumping.is_none()) {
                 on_sent();
             }
             Pin::new(&mut response).poll(cx)
         });
-        let head = self.head(head.await, &started.pending, started.written_before)?;
+        let head = head.await;
+        unanswered.answered();
+        let head = self.head(head, &started.pending, started.written_before)?;
         let mut guard = Some(guard);
         let mut held = None;
         if let Some(mut pump) = pump.take_if(|_| keeps_sending) {
@@ -88,17 +97,17 @@ impl Streams {
             self.check_long_metadata(&request)?;
         }
         let is_stream = request.body.is_stream();
-        let line = request
+        let sequence = request
             .is_oneway()
             .then(|| self.id ^ u64::from(request.priority.number()));
         let (request, pending) = encode_request(request, &self.options, &self.origin)?;
         let (mut head, body) = request.into_parts();
-        if let Some(name) = line {
+        if let Some(name) = sequence {
             head.headers.insert(LINE, name.into());
         }
         let (started, stream) = self.open(http::Request::from_parts(head, ()), pending)?;
         let mut pump = Pump::new(stream, body);
-        pump.awaits_room = line.is_some();
+        pump.awaits_room = sequence.is_some();
         // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
         let is_sent = !is_stream
             && pump

@@ -20,8 +20,9 @@ use super::{
     hosted::Caller,
 };
 
+use crate::oneway::{Delivery, Permits};
 use crate::{
-    call::{Delivery, KeepsSending, Loan, Peer, Request, Response, lend},
+    call::{Peer, Request, Response, SharedBody, lend},
     connection::Destination,
     dispatch::Dispatch,
     status::Result,
@@ -30,7 +31,6 @@ use crate::{
         encoding::Encoding,
         status::{self, Sent},
     },
-    transport::oneway::OnewayCalls,
 };
 
 /// Calls gRPC servers over a tower service that carries HTTP/2, such as tonic's `Channel`. Prefer [`connect`](crate::connect), unless you
@@ -48,14 +48,13 @@ use crate::{
 /// The settings of tonic's `Endpoint` apply in addition to the settings of a call: its timeout, its limits and its flow-control windows.
 /// Unread streams use up the window of their connection and then block all other calls on it. To prevent this, set the connection window to
 /// the number of streams that may be unread at once, multiplied by the stream window. For example,
-/// [`CONNECTION_WINDOW_BYTES`](crate::transport::grpc::CONNECTION_WINDOW_BYTES) has room for 64 unread streams with a window of
-/// [`STREAM_WINDOW_BYTES`](crate::transport::grpc::STREAM_WINDOW_BYTES).
+/// 32 MiB have room for 64 unread streams with a window of 512 KiB.
 #[derive(Clone)]
 pub struct Grpc<S> {
     service: S,
     options: Arc<MessageOptions>,
     origin: Origin,
-    oneway: Arc<OnewayCalls>,
+    oneway: Arc<Permits>,
     confirmed: Confirmed,
     /// Whether the service is the handler itself, which needs to know its caller.
     is_in_process: bool,
@@ -68,7 +67,7 @@ impl<S> Grpc<S> {
             service,
             options: Arc::default(),
             origin: Origin::default(),
-            oneway: OnewayCalls::new(Destination::default()),
+            oneway: Permits::new(Destination::default()),
             confirmed: Confirmed::default(),
             is_in_process: false,
         }
@@ -124,12 +123,12 @@ where
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     async fn call(self, request: Request) -> Result<Response> {
-        let (streams, unsent) = (request.body.is_stream(), request.attempt.unsent.clone());
+        let (streams, reroute) = (request.body.is_stream(), request.attempt.reroute.clone());
         let on_sent = Delivery::on_sent(&request);
         let caller = self.is_in_process.then(|| Caller::of(&request));
         // The requests of a remote caller report its cancellation themselves.
-        let keeps_sending = request.extension::<KeepsSending>().is_some()
-            || self.is_in_process && request.peer != Peer::Memory;
+        let keeps_sending =
+            request.state.keeps_sending() || self.is_in_process && request.peer != Peer::Memory;
         let (mut request, pending) = encode_request(request, &self.options, &self.origin)?;
         if let Some(caller) = caller {
             caller.describe(&mut request);
@@ -139,7 +138,7 @@ where
             let ready = poll_fn(|cx| service.poll_ready(cx)).await;
             ready.map_err(|error| status::of_error(error, pending.path(), Sent::No))
         };
-        unsent.wait(ready).await?;
+        reroute.wait(ready).await?;
         let (request, mut end) = if streams {
             let (parts, body) = request.into_parts();
             let (body, end) = lend(body);
@@ -190,7 +189,7 @@ where
             Err(status)
         };
         if request.is_oneway() {
-            Box::pin(self.oneway.carry(request, call)).await
+            Box::pin(self.oneway.call(request, call)).await
         } else {
             call(request).await
         }
@@ -206,7 +205,7 @@ impl<S> fmt::Debug for Grpc<S> {
 }
 
 /// The error at the end of the call makes HTTP/2 reset the stream.
-impl HttpBody for Loan<Outbound> {
+impl HttpBody for SharedBody<Outbound> {
     type Data = Bytes;
     type Error = Cancelled;
 

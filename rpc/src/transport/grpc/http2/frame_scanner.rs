@@ -81,7 +81,7 @@ impl GoAway {
     }
 }
 
-const DATA: u8 = 0;
+pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
@@ -90,7 +90,7 @@ const GO_AWAY: u8 = 7;
 pub(crate) const CONTINUATION: u8 = 9;
 
 /// An unassigned type. Receivers ignore such frames (RFC 9113, section 4.1).
-const IGNORED: u8 = 0xff;
+pub(crate) const IGNORED: u8 = 0xff;
 
 impl FrameScanner {
     /// Consumes the first piece of `bytes`, and returns the piece with its length. The length is

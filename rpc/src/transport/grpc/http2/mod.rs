@@ -15,12 +15,14 @@ mod turn;
 mod windows;
 
 pub(super) use self::{
-    frame_scanner::{CONTINUATION, FrameScanner, HEADER_BYTES, HEADERS, PREFACE, Piece},
+    frame_scanner::{
+        CONTINUATION, DATA, FrameScanner, HEADER_BYTES, HEADERS, IGNORED, PREFACE, Piece,
+    },
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     metered::Metered,
-    receive_buffer::{Head, ReceiveBuffer},
-    settings::{client_builder, server_builder},
+    receive_buffer::{Discarded, Head, ReceiveBuffer},
+    settings::{MIN_UNSEEN_CANCELLED, client_builder, server_builder},
     silence::SilenceMonitor,
     stream::{Pump, ReceivedBody, RecvBody},
     traffic::{ClientSocket, lock},

@@ -4,9 +4,13 @@
 //! bytes for each buffered frame. To keep the memory proportional to the windows, the buffer takes
 //! the frames out of `h2` early and joins small chunks. The peer's flow-control window stays closed
 //! until the data is read. Every stream must be added before its owner waits for anything.
+//!
+//! On a server, the buffered data counts towards the memory of the caller. A stream for whose data there is no room fails.
 
 use std::{
     collections::VecDeque,
+    error::Error,
+    fmt,
     future::poll_fn,
     pin::Pin,
     sync::{
@@ -21,6 +25,10 @@ use futures_util::task::AtomicWaker;
 use h2::{RecvStream, client::ResponseFuture};
 
 use super::traffic::{ClientSocket, Traffic, add, lock};
+use crate::{
+    call::{Allowance, Charge},
+    status::Status,
+};
 
 /// Number of received bytes after which the streams of the connection are buffered. A frame has at
 /// least ten bytes, so about 26,000 frames can accumulate in between.
@@ -39,6 +47,8 @@ pub(crate) struct ReceiveBuffer {
     /// Whether the windows of the streams were ever reduced.
     were_lowered: AtomicBool,
     traffic: Traffic,
+    /// `None` on clients.
+    memory: Option<Arc<Allowance>>,
     /// Task of the connection, while frames wait for a flush that was skipped.
     pub(super) unflushed: AtomicWaker,
     streams: Mutex<Vec<Weak<Mutex<BufferedStream>>>>,
@@ -47,7 +57,15 @@ pub(crate) struct ReceiveBuffer {
 }
 
 impl ReceiveBuffer {
-    /// Creates the buffer of a client's connection. Servers use the default.
+    /// Creates the buffer of a server's connection.
+    pub(crate) fn of_server(memory: &Arc<Allowance>) -> Self {
+        Self {
+            memory: Some(Arc::clone(memory)),
+            ..Self::default()
+        }
+    }
+
+    /// Creates the buffer of a client's connection.
     pub(crate) fn of_client(socket: ClientSocket) -> Self {
         Self {
             traffic: Traffic::of_client(socket),
@@ -84,12 +102,18 @@ impl ReceiveBuffer {
         stream: RecvStream,
         chunks: VecDeque<Bytes>,
         reader: Option<Waker>,
+        is_critical: bool,
     ) -> Arc<Mutex<BufferedStream>> {
         let buffered = Arc::new(Mutex::new(BufferedStream {
             stream,
             chunks,
             small: BytesMut::new(),
             reader,
+            charge: self
+                .memory
+                .as_ref()
+                .map(|memory| Charge::new(memory, is_critical)),
+            refusal: None,
         }));
         register(&self.streams, &buffered);
         // Must follow the push. `set_lowered` sets the flag before `reopen` locks the list of streams. So if `reopen` has missed this
@@ -198,7 +222,8 @@ impl Awaited {
 
     fn buffer(&mut self, buffer: &ReceiveBuffer) -> Poll<()> {
         if !self.has_arrived {
-            let body = |stream| Incoming::Buffered(buffer.add(stream, VecDeque::new(), None));
+            let body =
+                |stream| Incoming::Buffered(buffer.add(stream, VecDeque::new(), None, false));
             self.head = Some(ready!(self.poll(body)));
         }
         Poll::Ready(())
@@ -214,17 +239,36 @@ pub(crate) struct BufferedStream {
     small: BytesMut,
     /// Waker of the task that waits for data.
     reader: Option<Waker>,
+    charge: Option<Charge>,
+    /// Set when there was no room for the data. All data is discarded from then on.
+    pub(super) refusal: Option<Status>,
 }
+
+/// Error of a body whose data was discarded, with the status of its call.
+#[derive(Debug)]
+pub(crate) struct Discarded(pub(crate) Status);
+
+impl fmt::Display for Discarded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Error for Discarded {}
 
 impl BufferedStream {
     /// Returns the next buffered chunk.
     pub(crate) fn take(&mut self) -> Option<Bytes> {
         let joined = || (!self.small.is_empty()).then(|| self.small.split().freeze());
-        self.chunks.pop_front().or_else(joined)
+        let chunk = self.chunks.pop_front().or_else(joined)?;
+        if let Some(charge) = &mut self.charge {
+            charge.shrink_to(charge.bytes().saturating_sub(chunk.len()));
+        }
+        Some(chunk)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty() && self.small.is_empty()
+        self.chunks.is_empty() && self.small.is_empty() && self.refusal.is_none()
     }
 
     /// Stores the waker of the reader. Buffering polls the stream with this waker, so that the reader is still woken.
@@ -255,7 +299,17 @@ impl BufferedStream {
                 self.join();
             }
         }
-        self.stream.flow_control().used_capacity()
+        let held_bytes = self.stream.flow_control().used_capacity();
+        if let Some(charge) = &mut self.charge
+            && let Err(refusal) = charge.set_unread(held_bytes)
+        {
+            (self.charge, self.refusal) = (None, Some(refusal));
+            reader.wake_by_ref();
+        }
+        if self.refusal.is_some() {
+            (self.chunks, self.small) = Default::default();
+        }
+        held_bytes
     }
 
     /// Makes `h2` check whether a WINDOW_UPDATE is due.

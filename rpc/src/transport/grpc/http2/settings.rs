@@ -35,9 +35,9 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 /// server closes the connection with `ENHANCE_YOUR_CALM`.
 const MAX_ERROR_RESETS: usize = 1 << 20;
 
-/// Number of calls that a client may cancel before the server has accepted them, unless `max_calls_per_connection` is higher. This is
-/// sufficient for 1000 calls per second during four seconds. The server disconnects clients that cancel more calls with `ENHANCE_YOUR_CALM`.
-const MIN_UNSEEN_CANCELLED: usize = 4096;
+/// Number of calls that a client may cancel before the server has accepted them, unless `max_calls_per_connection` is higher. Clients of
+/// this crate stay below it. The server disconnects clients that cancel more calls with `ENHANCE_YOUR_CALM`.
+pub(crate) const MIN_UNSEEN_CANCELLED: usize = 4096;
 
 /// Disables the budget of `h2` for small frames. `h2` never returns the charge of a frame that
 /// arrives after its stream was reset or dropped, so cancelled calls would use up any budget.

@@ -15,7 +15,7 @@ use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame};
 
 use super::{
-    receive_buffer::{Incoming, ReceiveBuffer},
+    receive_buffer::{Discarded, Incoming, ReceiveBuffer},
     traffic::{Traffic, lock},
 };
 
@@ -23,6 +23,9 @@ use super::{
 pub(crate) struct RecvBody {
     stream: Incoming,
     receive_buffer: Arc<ReceiveBuffer>,
+    /// Whether the buffered data may use the reserve of critical calls.
+    pub(crate) is_critical: bool,
+    is_response: bool,
 }
 
 /// Optional operations of a received body.
@@ -76,7 +79,10 @@ impl RecvBody {
     /// Creates the body of a request that a server has accepted.
     pub(crate) fn new(stream: RecvStream, receive_buffer: &Arc<ReceiveBuffer>) -> Self {
         receive_buffer.traffic().accepted();
-        Self::response(Incoming::Direct(stream), receive_buffer)
+        Self {
+            is_response: false,
+            ..Self::response(Incoming::Direct(stream), receive_buffer)
+        }
     }
 
     /// Creates the body of a response.
@@ -84,6 +90,8 @@ impl RecvBody {
         Self {
             stream,
             receive_buffer: Arc::clone(receive_buffer),
+            is_critical: false,
+            is_response: true,
         }
     }
 
@@ -91,7 +99,11 @@ impl RecvBody {
     fn put_back(&mut self, chunk: Bytes) {
         if let Incoming::Direct(stream) = mem::replace(&mut self.stream, Incoming::Moving) {
             let chunks = [chunk].into();
-            self.stream = Incoming::Buffered(self.receive_buffer.add(stream, chunks, None));
+            self.stream =
+                Incoming::Buffered(
+                    self.receive_buffer
+                        .add(stream, chunks, None, self.is_critical),
+                );
         }
     }
 
@@ -102,14 +114,18 @@ impl RecvBody {
                 stream,
                 VecDeque::new(),
                 reader.cloned(),
+                self.is_critical,
             )),
             other => other,
         };
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+    fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, <Self as HttpBody>::Error>>> {
         let traffic = self.receive_buffer.traffic();
-        match &mut self.stream {
+        let polled = match &mut self.stream {
             Incoming::Direct(stream) => {
                 let polled = poll_stream(stream, traffic, cx);
                 if polled.is_pending() {
@@ -119,6 +135,9 @@ impl RecvBody {
             }
             Incoming::Buffered(buffered) => {
                 let mut buffered = lock(buffered);
+                if let Some(refusal) = &buffered.refusal {
+                    return Poll::Ready(Some(Err(Discarded(refusal.clone()).into())));
+                }
                 if let Some(chunk) = buffered.take() {
                     return Poll::Ready(Some(Ok(read(&mut buffered.stream, traffic, chunk))));
                 }
@@ -129,6 +148,16 @@ impl RecvBody {
                 polled
             }
             Incoming::Moving => Poll::Ready(None),
+        };
+        match polled {
+            // A server that does not need the rest of a request resets the stream with `NO_ERROR` after its complete response. A request
+            // that ends so is incomplete: its client has stopped, or this server has closed the connection.
+            Poll::Ready(Some(Err(error)))
+                if self.is_response && error.reason() == Some(Reason::NO_ERROR) =>
+            {
+                Poll::Ready(None)
+            }
+            polled => polled.map_err(|error| self.receive_buffer.traffic().explained(error)),
         }
     }
 }
@@ -141,11 +170,7 @@ impl HttpBody for RecvBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let this = self.get_mut();
-        let polled = ready!(this.poll_next(cx));
-        Poll::Ready(
-            polled.map(|read| read.map_err(|error| this.receive_buffer.traffic().explained(error))),
-        )
+        self.get_mut().poll_next(cx)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -167,12 +192,11 @@ fn poll_stream(
 ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
     Poll::Ready(match ready!(stream.poll_data(cx)) {
         Some(Ok(chunk)) => Some(Ok(read(stream, traffic, chunk))),
-        // A server that does not need the rest of a request resets the stream with `NO_ERROR` after its complete response.
-        Some(Err(error)) if error.reason() == Some(Reason::NO_ERROR) => None,
+
         Some(Err(error)) => Some(Err(error)),
         None => match ready!(stream.poll_trailers(cx)) {
             Ok(trailers) => trailers.map(|trailers| Ok(Frame::trailers(trailers))),
-            Err(error) if error.reason() == Some(Reason::NO_ERROR) => None,
+
             Err(error) => Some(Err(error)),
         },
     })

@@ -31,7 +31,7 @@ const CLIENT_CROWDED_BYTES: usize = 512 * STREAM_WINDOW_BYTES as usize;
 /// still be in transit when the client receives the smaller window.
 const SERVER_CROWDED_BYTES: usize = CONNECTION_WINDOW_BYTES as usize / 2;
 
-/// Returns the window of a server's connection, which limits the unread bytes of a client. It is [`CONNECTION_WINDOW_BYTES`] plus room for
+/// Returns the window of a server's connection, which limits the unread bytes of a client. It is `CONNECTION_WINDOW_BYTES` plus room for
 /// the maximum number of calls.
 pub(crate) fn server_window_bytes(max_calls: u32) -> u32 {
     let for_calls = max_calls.saturating_mul(crowded_window_bytes(max_calls));

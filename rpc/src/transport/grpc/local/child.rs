@@ -4,6 +4,7 @@ use std::{
     io::{self, ErrorKind},
     pin::{Pin, pin},
     process::Stdio,
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     thread,
     time::{Duration, Instant},
@@ -16,11 +17,25 @@ use tokio::{
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::call::GRACE;
+use crate::{call::GRACE, platform::lock};
+
+/// The state of the latest child of a channel that has begun to serve.
+#[derive(Clone, Default)]
+pub(super) enum Fate {
+    #[default]
+    NoServer,
+    /// The child has failed before it served, so it has left no state behind.
+    NotStarted(String),
+    Running,
+    Succeeded,
+    /// The reason is the end of a sentence.
+    Failed(String),
+}
 
 /// A running child. Dropping the value ends the process.
 ///
-/// The child stays in the process group of its parent, so that `ssh` can ask for a password, and Ctrl-C reaches both.
+/// The child stays in the process group of its parent, so that `ssh` can ask for a password, and Ctrl-C reaches both. The child
+/// ignores that signal while it serves.
 pub(super) struct ChildPipes {
     input: Option<ChildStdin>,
     output: ChildStdout,
@@ -32,10 +47,16 @@ pub(super) struct ChildPipes {
     ending: Option<Pin<Box<Sleep>>>,
     /// Held until the process has exited.
     running: TaskTrackerToken,
+    /// Each child has its own value, so that an earlier one cannot overwrite it.
+    fate: Arc<Mutex<Fate>>,
 }
 
 impl ChildPipes {
-    pub(super) fn start(command: &mut Command, running: TaskTrackerToken) -> io::Result<Self> {
+    pub(super) fn start(
+        command: &mut Command,
+        running: TaskTrackerToken,
+        fate: Arc<Mutex<Fate>>,
+    ) -> io::Result<Self> {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -54,6 +75,7 @@ impl ChildPipes {
             is_server: None,
             ending: None,
             running,
+            fate,
         })
     }
 
@@ -79,7 +101,9 @@ impl AsyncRead for ChildPipes {
         let (this, before) = (self.get_mut(), out.filled().len());
         let read = Pin::new(&mut this.output).poll_read(cx, out)?;
         if let Some(first) = out.filled().get(before) {
-            this.is_server.get_or_insert(*first == 0);
+            if this.is_server.is_none() && *this.is_server.insert(*first == 0) {
+                *lock(&this.fate) = Fate::Running;
+            }
             this.ending = None;
             return read.map(Ok);
         }
@@ -95,6 +119,12 @@ impl AsyncRead for ChildPipes {
                     .as_mut()
                     .poll(cx)
             ),
+        }
+        if let Poll::Ready(Ok(status)) = &exit
+            && !status.success()
+            && this.is_server != Some(true)
+        {
+            *lock(&this.fate) = Fate::NotStarted(format!("has ended ({status})"));
         }
         Poll::Ready(Err(io::Error::other(match exit {
             Poll::Ready(Ok(status)) => format!("the program has ended ({status})"),
@@ -144,17 +174,41 @@ impl Drop for ChildPipes {
         // the end of the runtime would drop it, and so kill a child whose parent merely returns from `main`.
         if let Some(mut child) = self.child.take().filter(|_| self.is_server == Some(true)) {
             let (end, running) = (Instant::now() + GRACE, self.running.clone());
+            let fate = Arc::clone(&self.fate);
             let _ = thread::Builder::new()
                 .name("rpc-child".into())
                 .spawn(move || {
                     let _running = running;
-                    while matches!(child.try_wait(), Ok(None))
-                        && (Instant::now() < end || child.start_kill().is_ok())
-                    {
-                        thread::sleep(Duration::from_millis(10));
-                    }
+                    let ended = wait(&mut child, end);
+                    *lock(&fate) = ended;
                 });
         }
+    }
+}
+
+/// Waits for the exit of a child, and kills it at `end`.
+fn wait(child: &mut Child, end: Instant) -> Fate {
+    let mut is_killed = false;
+    loop {
+        let exit = child.try_wait().and_then(|exit| {
+            if exit.is_none() && Instant::now() >= end {
+                is_killed = true;
+                child.start_kill()?;
+            }
+            Ok(exit)
+        });
+        return match exit {
+            Ok(None) => {
+                thread::sleep(Duration::from_millis(10));
+                continue;
+            }
+            Ok(Some(status)) if status.success() => Fate::Succeeded,
+            Ok(Some(_)) if is_killed => Fate::Failed(format!(
+                "was killed, because it still ran {GRACE:?} after the end of its input"
+            )),
+            Ok(Some(status)) => Fate::Failed(format!("has ended ({status})")),
+            Err(error) => Fate::Failed(format!("cannot be stopped: {error}")),
+        };
     }
 }
 

@@ -5,6 +5,7 @@
 mod child;
 #[cfg(windows)]
 mod named_pipe;
+mod output;
 mod single;
 mod stdio;
 mod stray_output;

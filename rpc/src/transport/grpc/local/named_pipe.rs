@@ -1,6 +1,7 @@
 //! Local sockets on Windows, which are named pipes. A pipe ends with its server, so none is ever stale.
 //!
-//! The server uses the crate `interprocess`, because tokio needs `unsafe` for the permissions of a pipe and the process of a client.
+//! The server uses the crate `interprocess`, because tokio needs `unsafe` for the permissions of a pipe and the process of a client. For
+//! the same reason, the client reads the owner of a pipe with `windows-permissions`.
 
 use std::{
     env,
@@ -14,11 +15,20 @@ use interprocess::{
     local_socket::{self, GenericFilePath, ListenerOptions, tokio::prelude::*},
     os::windows::{local_socket::ListenerOptionsExt as _, security_descriptor::SecurityDescriptor},
 };
-use tokio::{net::windows::named_pipe::ClientOptions, time::sleep};
+use tokio::{
+    net::windows::named_pipe::{ClientOptions, NamedPipeClient},
+    time::sleep,
+};
 use widestring::{U16CStr, u16cstr};
+use windows_permissions::{
+    constants::{SeObjectType, SecurityInformation},
+    utilities::current_process_sid,
+    wrappers::GetSecurityInfo,
+};
 
 use crate::{
     call::Peer,
+    platform::random_u64,
     transport::grpc::{server, socket::ByteStream},
 };
 
@@ -37,15 +47,11 @@ impl LocalListener {
             return Err(in_use());
         }
         let permissions = if is_for_all_users { ALL_USERS } else { OWNER };
-        let listener = ListenerOptions::new()
-            .name(path.to_fs_name::<GenericFilePath>()?)
-            .security_descriptor(SecurityDescriptor::deserialize(permissions)?)
-            .create_tokio()
-            .map_err(|error| match error.kind() {
-                // Windows denies a second creation of the first instance.
-                ErrorKind::PermissionDenied | ErrorKind::AddrInUse => in_use(),
-                _ => error,
-            })?;
+        let listener = listen(path, permissions).map_err(|error| match error.kind() {
+            // Windows denies a second creation of the first instance.
+            ErrorKind::PermissionDenied | ErrorKind::AddrInUse => in_use(),
+            _ => error,
+        })?;
         Ok(Self {
             listener,
             path: path.into(),
@@ -86,7 +92,7 @@ pub(crate) fn path_of(name: &str) -> io::Result<OsString> {
     Ok(format!("{PIPES}{name}").into())
 }
 
-pub(crate) async fn connect(path: &str) -> io::Result<ByteStream> {
+pub(crate) async fn connect(path: &str) -> io::Result<NamedPipeClient> {
     const ERROR_PIPE_BUSY: i32 = 231;
     loop {
         // A pipe has no backlog. The time limit of the connector ends this loop.
@@ -94,9 +100,46 @@ pub(crate) async fn connect(path: &str) -> io::Result<ByteStream> {
             Err(error) if error.raw_os_error() == Some(ERROR_PIPE_BUSY) => {
                 sleep(Duration::from_millis(5)).await
             }
-            opened => return Ok(Box::new(opened?)),
+            opened => return opened,
         }
     }
+}
+
+/// Returns the owner of the pipe, unless it is this user, the administrators or the system. Any user can create a pipe with any name, but
+/// cannot give it another owner.
+pub(crate) fn stranger(_: &str, pipe: &NamedPipeClient) -> io::Result<Option<String>> {
+    const ADMINISTRATORS: &str = "S-1-5-32-544";
+    const SYSTEM: &str = "S-1-5-18";
+    let owner = owner_of(pipe)?;
+    let is_known = [ADMINISTRATORS, SYSTEM].contains(&&*owner)
+        || owner == current_process_sid()?.to_string()
+        || own_owner().is_ok_and(|own| own == owner);
+    Ok((!is_known).then_some(owner))
+}
+
+/// Returns the owner that the pipes of this process get. Under Wine, that is a group instead of the user.
+fn own_owner() -> io::Result<String> {
+    let path = format!("{PIPES}blixard-owner-{:x}", random_u64());
+    let _listener = listen(&path, OWNER)?;
+    owner_of(&ClientOptions::new().open(path)?)
+}
+
+fn listen(path: &str, permissions: &U16CStr) -> io::Result<local_socket::tokio::Listener> {
+    ListenerOptions::new()
+        .name(path.to_fs_name::<GenericFilePath>()?)
+        .security_descriptor(SecurityDescriptor::deserialize(permissions)?)
+        .create_tokio()
+}
+
+/// Returns the SID of a pipe's owner.
+fn owner_of(pipe: &NamedPipeClient) -> io::Result<String> {
+    let security = GetSecurityInfo(
+        pipe,
+        SeObjectType::SE_KERNEL_OBJECT,
+        SecurityInformation::Owner,
+    )?;
+    let owner = security.owner().map(ToString::to_string);
+    owner.ok_or_else(|| io::Error::other("the pipe has no owner"))
 }
 
 pub(crate) const fn peer_of(_: &ByteStream) -> Peer {

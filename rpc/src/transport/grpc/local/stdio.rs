@@ -14,7 +14,11 @@ use futures_util::stream::poll_fn;
 use tokio::sync::mpsc;
 use tokio_util::{io::StreamReader, sync::CancellationToken};
 
-use crate::{platform::print_warning, transport::grpc::socket::ByteStream};
+use super::output::Output;
+use crate::{
+    platform::{Signals, print_warning},
+    transport::grpc::socket::ByteStream,
+};
 
 /// Takes the standard input and output away from the rest of the program. The process exits at most `exit_after` after the end
 /// of the connection, because a parent that is dead or behind `ssh` cannot kill a child that hangs. A program whose server
@@ -36,9 +40,16 @@ pub(crate) fn take_stdio(
             "they are a terminal; let a client start this program, and pass -T to ssh",
         ));
     }
+    Signals::leave_interrupt_to_parent()?;
     let (input, output) = detach()?;
     // The shutdown of a runtime would wait for a read of `tokio::io::stdin`, and so for the client.
     let (sender, mut chunks) = mpsc::channel(MAX_CHUNKS);
+    let unread = sender.downgrade();
+    let output = Output::start(output, move || {
+        unread
+            .upgrade()
+            .is_some_and(|sender| sender.capacity() < MAX_CHUNKS)
+    })?;
     let end = EndsProcess(exit_after, failed.clone());
     thread::Builder::new()
         .name("rpc-stdin".into())
@@ -50,10 +61,7 @@ pub(crate) fn take_stdio(
         let _end = &end;
         chunks.poll_recv(cx)
     }));
-    Ok(Box::new(tokio::io::join(
-        input,
-        tokio::fs::File::from_std(output),
-    )))
+    Ok(Box::new(tokio::io::join(input, output)))
 }
 
 /// Ends the process this long after the value is dropped, unless the token is cancelled.

@@ -28,6 +28,8 @@ use crate::{
 pub(crate) struct LocalListener {
     listener: UnixListener,
     /// Absolute, because the program may change its working folder.
+    absolute: PathBuf,
+    /// The absolute path, or the given one if the absolute path is too long for the address of a socket.
     path: PathBuf,
     file: (u64, u64),
 }
@@ -61,10 +63,15 @@ impl LocalListener {
         Ok(Self {
             listener: socket.listen(BACKLOG)?,
             file: file_id(&absolute)?,
-            path: absolute,
+            path: match std::os::unix::net::SocketAddr::from_pathname(&absolute) {
+                Ok(_) => absolute.clone(),
+                Err(_) => path.into(),
+            },
+            absolute,
         })
     }
 
+    /// Returns the path with which clients connect.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -83,8 +90,8 @@ impl Listener for LocalListener {
 impl Drop for LocalListener {
     fn drop(&mut self) {
         // The file may have been deleted, and another server may have taken its place.
-        if file_id(&self.path).is_ok_and(|it| it == self.file) {
-            let _ = fs::remove_file(&self.path);
+        if file_id(&self.absolute).is_ok_and(|it| it == self.file) {
+            let _ = fs::remove_file(&self.absolute);
         }
     }
 }
@@ -96,13 +103,31 @@ pub(crate) fn path_of(name: &str) -> io::Result<OsString> {
     Ok(user_folder().join(format!("{name}.sock")).into())
 }
 
-pub(crate) async fn connect(path: &str) -> io::Result<ByteStream> {
+pub(crate) async fn connect(path: &str) -> io::Result<UnixStream> {
     if let Some(folder) = Path::new(path).parent().filter(|it| *it == user_folder()) {
         check_private(folder)?;
     }
-    Ok(Box::new(
-        UnixStream::connect(path).await.map_err(explained)?,
-    ))
+    loop {
+        // Linux reports a full backlog instead of waiting for room (connect(2)). The time limit of the connector ends this loop.
+        match UnixStream::connect(path).await {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(BUSY_DELAY).await,
+            connected => return connected.map_err(explained),
+        }
+    }
+}
+
+/// Returns another user who owns the socket or one of its folders in a place where everybody can create files, such as `/tmp`.
+pub(crate) fn stranger(path: &str, _: &UnixStream) -> io::Result<Option<String>> {
+    // The owner of a link decides where it leads, and the place to which it leads may be shared too.
+    for path in [std::path::absolute(path)?, fs::canonicalize(path)?] {
+        for (entry, folder) in path.ancestors().zip(path.ancestors().skip(1)) {
+            let user = entry.symlink_metadata()?.uid();
+            if user != 0 && user != geteuid().as_raw() && folder.metadata()?.mode() & 0o002 != 0 {
+                return Ok(Some(user.to_string()));
+            }
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) fn peer_of(stream: &ByteStream) -> Peer {
@@ -189,3 +214,6 @@ fn explained(error: io::Error) -> io::Error {
 
 /// Longest wait for the lock of a folder.
 const LOCK_TIME: Duration = Duration::from_secs(2);
+
+/// Time between two attempts to connect to a busy server.
+const BUSY_DELAY: Duration = Duration::from_millis(10);

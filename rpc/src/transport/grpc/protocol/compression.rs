@@ -11,8 +11,7 @@ use crate::{
 /// Chooses whether each request is compressed, and reports whether a response was compressed.
 ///
 /// Wrap a channel with this layer. The channel needs an encoding, set with
-/// [`send_compressed`](crate::transport::grpc::GrpcConnector::send_compressed). Without an encoding, requests are not compressed. On iroh,
-/// `Channel::compress` sets the encoding. Handlers have the same methods in their [`Context`](crate::Context).
+/// [`Channel::compress`](crate::Channel::compress). Without an encoding, requests are not compressed. Handlers have the same methods in their [`Context`](crate::Context).
 ///
 /// All calls through a layer share one choice. For concurrent calls with different choices, create a layer for each; layers and clones of a
 /// channel are cheap.
@@ -44,9 +43,9 @@ impl Compression {
     /// Sets whether subsequent requests are compressed, regardless of their size.
     ///
     /// For a stream of requests, call this method within the stream, directly before the item is returned. A task that feeds a
-    /// [`Streaming::channel`](crate::Streaming::channel) runs ahead of the transmission, so it can only choose for the whole stream.
+    /// [`Streaming::spawn`](crate::Streaming::spawn) runs ahead of the transmission, so it can only choose for the whole stream.
     pub fn compress_request(&self, compress: bool) {
-        self.0.requests.set_wish(compress);
+        self.0.requests.set_choice(compress);
     }
 
     /// Returns whether the last response was compressed. For a stream of responses, this is the response that was read last.

@@ -132,8 +132,25 @@ impl Deframer {
         Batch::take_prefixed(&mut self.chunk, limit_bytes)
     }
 
+    /// Returns the capacity that [`message`](Self::message) would allocate now, if it needs more memory.
+    #[inline]
+    pub(crate) fn next_capacity(&self) -> Option<usize> {
+        let Prefix { len_bytes, .. } = self.message?;
+        if self.partial.is_empty() && self.chunk.len() >= len_bytes {
+            return None;
+        }
+        let taken = self.chunk.len().min(len_bytes - self.partial.len());
+        next_capacity(&self.partial, taken, len_bytes)
+    }
+
+    /// Returns the bytes of the chunk that follow the last message.
+    pub(crate) fn rest_bytes(&self) -> usize {
+        self.chunk.len()
+    }
+
     /// Returns the memory that the partially received message occupies.
-    pub(crate) fn held_bytes(&self) -> usize {
+    #[cfg(test)]
+    fn held_bytes(&self) -> usize {
         self.partial.capacity()
     }
 

@@ -29,6 +29,9 @@ pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("blixard-priorit
 /// Names the one-way calls of one client and priority, which a server begins in the order of their headers.
 pub(crate) const LINE: HeaderName = HeaderName::from_static("blixard-line");
 
+/// Marks a call that a program of this crate has forwarded.
+pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("blixard-forwarded");
+
 /// Marks a status of a call that no handler has seen. See [`Status::was_accepted`](crate::Status::was_accepted).
 pub(crate) const NOT_ACCEPTED: HeaderName = HeaderName::from_static("blixard-not-accepted");
 
@@ -38,11 +41,14 @@ pub(crate) const SCHEMA: HeaderName = HeaderName::from_static("blixard-schema");
 /// The label of a typed error, in base64.
 pub(crate) const ERROR_TYPE: HeaderName = HeaderName::from_static("blixard-error-type-bin");
 
+/// In a request: the client reads long details of a status from a message. In a response: the call has failed, and that message follows.
+pub(crate) const LONG_DETAILS: HeaderName = HeaderName::from_static("blixard-long-details");
+
 /// Content type of all gRPC messages that this crate sends.
 pub(crate) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Headers that are not metadata, in addition to the names that [`Metadata`] reserves.
-static OWN: [HeaderName; 11] = [
+static OWN: [HeaderName; 13] = [
     GRPC_STATUS,
     GRPC_TIMEOUT,
     GRPC_ENCODING,
@@ -51,9 +57,11 @@ static OWN: [HeaderName; 11] = [
     GRPC_DETAILS,
     PRIORITY,
     LINE,
+    FORWARDED,
     NOT_ACCEPTED,
     SCHEMA,
     ERROR_TYPE,
+    LONG_DETAILS,
 ];
 
 /// Common headers among those that [`Metadata`] reserves.
@@ -84,6 +92,8 @@ pub(crate) struct OfRequest<'a> {
     pub(crate) schema: Option<&'a HeaderValue>,
     pub(crate) user_agent: Option<&'a HeaderValue>,
     pub(crate) accept_encoding: Option<&'a HeaderValue>,
+    pub(crate) forwarded: Option<&'a HeaderValue>,
+    pub(crate) long_details: Option<&'a HeaderValue>,
     /// Whether other headers may be metadata.
     pub(crate) has_others: bool,
 }
@@ -99,6 +109,8 @@ impl<'a> OfRequest<'a> {
                 "grpc-timeout" => &mut found.timeout,
                 "grpc-encoding" => &mut found.encoding,
                 "blixard-priority" => &mut found.priority,
+                "blixard-forwarded" => &mut found.forwarded,
+                "blixard-long-details" => &mut found.long_details,
                 "user-agent" => &mut found.user_agent,
                 "grpc-accept-encoding" => &mut found.accept_encoding,
                 "content-type" | "te" => continue,

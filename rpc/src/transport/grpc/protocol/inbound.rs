@@ -17,17 +17,16 @@ use super::{
     encoding::Encoding,
     frame::{BadFlag, Deframer, Prefix},
     outbound::Side,
-    status::{self, CallContext, Sent},
+    status::{self, CallContext, DETAILS_MARK, Sent},
     timeout::CallDeadline,
 };
+use crate::call::{Amount, Part};
 use crate::{
-    admission::{Account, Charge, Exceeded},
-    call::{Batch, BodyStream, Compression, Method, check_size},
+    call::{Batch, BodyStream, CallMemory, Compression, Intake, Method, check_size},
     metadata::Metadata,
     proto::encoded_limit_bytes,
     status::{Result, Status},
-    transport::grpc::http2::ReceivedBody,
-    wire::limits::BATCH_BYTES,
+    transport::grpc::http2::{Discarded, ReceivedBody},
 };
 
 /// Reads the messages in an HTTP body, decompresses them and enforces their size limit.
@@ -40,15 +39,8 @@ pub(crate) struct Inbound<B> {
     limit_bytes: usize,
     /// The side that reads the body.
     side: Side,
-    /// Memory of the incomplete request, charged to the account of the server's client. `None` on clients, and after the end of the body.
-    charge: Option<Charge>,
-    /// Account that is used if the first account has no room, for calls with critical priority.
-    reserve: Option<Arc<Account>>,
-    /// Whether the body must contain exactly one message. Such a message can be used only when the body has ended, so it counts as
-    /// incomplete until then.
-    single: bool,
-    /// Size of the single message, once it has arrived.
-    single_bytes: usize,
+    /// Charges the requests to the memory of the server. `None` on clients.
+    intake: Option<Intake>,
     trailers: HeaderMap,
     /// A message that [`poll_whole`](Self::poll_whole) has read before it found that the body has not ended.
     ahead: Option<Bytes>,
@@ -83,10 +75,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
             encoding,
             limit_bytes,
             side: Side::Client,
-            charge: None,
-            reserve: None,
-            single: false,
-            single_bytes: 0,
+            intake: None,
             trailers: HeaderMap::new(),
             ahead: None,
             compression: None,
@@ -109,18 +98,27 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         }
     }
 
-    /// Charges incomplete requests to `account`, or to `reserve` if the account has no room. `single` is whether the body must contain
-    /// exactly one message.
-    pub(crate) fn charge_to(
+    /// Makes this the reader of a server, which charges the requests to `intake`.
+    pub(crate) fn serve(&mut self, intake: Option<Intake>) {
+        (self.side, self.intake) = (Side::Server, intake);
+    }
+
+    /// Lets the requests that the handler reads count towards the memory of their call.
+    pub(crate) fn keep_in(&mut self, memory: Option<&mut CallMemory>) {
+        if let Some((memory, intake)) = memory.zip(self.intake.as_mut()) {
+            memory.keep(intake);
+        }
+    }
+
+    /// Replaces the last message with its conversion, for which as much memory again is reserved.
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn convert(
         &mut self,
-        account: &Arc<Account>,
-        reserve: Option<&Arc<Account>>,
-        single: bool,
-    ) {
-        self.side = Side::Server;
-        self.charge = Some(Charge::new(Arc::clone(account)));
-        self.reserve = reserve.cloned();
-        self.single = single;
+        message: Bytes,
+        convert: impl FnOnce(&[u8]) -> Result<Bytes>,
+    ) -> Result<Bytes> {
+        self.reserve(message.len())?;
+        self.deliver(convert(&message)?)
     }
 
     /// Adds a frame that was taken from the body, after the messages of earlier frames were read.
@@ -139,6 +137,9 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         if let Some(message) = self.ahead.take() {
             return Poll::Ready(Some(Ok(message)));
         }
+        if let Some(intake) = &mut self.intake {
+            intake.advance();
+        }
         loop {
             match self.deframed() {
                 Ok(None) => {}
@@ -154,7 +155,6 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 None if self.deframer.is_empty() => {
                     self.has_stopped = !body.is_end_stream();
                     self.body = None;
-                    self.charge = None;
                     if self.has_stopped && self.side == Side::Server {
                         // The caller may have reset the stream, and then its requests must not count as complete. Yielding once lets the
                         // server notice a reset and drop the handler. Without a reset, the next poll reports the end.
@@ -169,14 +169,22 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
     }
 
     /// Returns all messages that have arrived together, or the next message. Returns `None` at the end of the body.
-    pub(crate) fn poll_batch(
+    fn poll(
         &mut self,
         cx: &mut Context<'_>,
+        amount: Amount,
     ) -> Poll<Option<Result<Batch, BodyError<B::Error>>>> {
-        if self.ahead.is_none()
+        if amount == Amount::Ready
+            && self.ahead.is_none()
             && self.encoding.is_none()
             && let Some(batch) = self.deframer.whole_messages(self.limit_bytes)
         {
+            if let Some(intake) = &mut self.intake
+                && let Err(status) =
+                    intake.deliver_bytes(batch.size_bytes() + self.deframer.rest_bytes())
+            {
+                return self.fail(BodyError::Malformed(status));
+            }
             self.note(false, 0);
             return Poll::Ready(Some(Ok(batch)));
         }
@@ -220,25 +228,23 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 Some(Err(error)) => return self.fail(BodyError::Body(error)),
                 None => break,
             };
-            self.single_bytes += chunk.len();
-            if let Err(status) = check_size(self.single_bytes, self.limit_bytes, self.path())
-                .and_then(|()| self.charge())
+            let len_bytes = received.len() + chunk.len();
+            let mut capacity = received.capacity();
+            if len_bytes > capacity {
+                capacity = len_bytes.max(capacity + capacity / 2);
+            }
+            if let Err(status) = check_size(len_bytes, self.limit_bytes, self.path())
+                .and_then(|()| self.reserve(capacity))
             {
                 return self.fail(BodyError::Malformed(status));
             }
+            received.reserve_exact(capacity - received.len());
             received.extend_from_slice(&chunk);
         }
-        (self.body, self.charge) = (None, None);
-        let received = std::mem::take(received);
-        let message = match self.encoding {
-            Some(encoding) => encoding.decompress(
-                &received,
-                encoded_limit_bytes(self.limit_bytes),
-                self.path(),
-            ),
-            None => Ok(received),
-        };
-        Poll::Ready(Some(message.map(Bytes::from).map_err(BodyError::Malformed)))
+        self.body = None;
+        received.shrink_to_fit();
+        let message = self.unpack(std::mem::take(received).into(), self.encoding);
+        Poll::Ready(Some(message.map_err(BodyError::Malformed)))
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -260,7 +266,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         error: BodyError<B::Error>,
     ) -> Poll<Option<Result<T, BodyError<B::Error>>>> {
         self.body = None;
-        self.charge = None;
+        self.intake = None;
         self.deframer = Deframer::default();
         Poll::Ready(Some(Err(error)))
     }
@@ -291,30 +297,13 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
                 )));
             }
         };
+        if let Some(capacity) = self.deframer.next_capacity() {
+            self.reserve(capacity)?;
+        }
         let Some(message) = self.deframer.message() else {
-            self.charge()?;
             return Ok(None);
         };
-        let mut message = match encoding {
-            None => message,
-            Some(encoding) => encoding
-                .decompress(
-                    &message,
-                    encoded_limit_bytes(self.limit_bytes),
-                    self.method.path(),
-                )?
-                .into(),
-        };
-        if message.len() > BATCH_BYTES
-            && self.method.descriptor().is_none()
-            && let Some(charge) = &mut self.charge
-        {
-            message = charge.move_to(message).map_err(|it| self.exceeded(it))?;
-        }
-        if self.single && !self.is_at_end() {
-            self.single_bytes += message.len();
-        }
-        self.charge()?;
+        let message = self.unpack(message, encoding)?;
         self.note(compressed, message.len());
         Ok(Some(message))
     }
@@ -329,29 +318,36 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
         }
     }
 
-    /// Charges the memory of the incomplete request.
-    fn charge(&mut self) -> Result<()> {
-        let Some(charge) = &mut self.charge else {
-            return Ok(());
-        };
-        let bytes = self.single_bytes + self.deframer.held_bytes();
-        let mut charged = charge.set(bytes);
-        if charged.is_err()
-            && let Some(reserve) = self.reserve.take()
-        {
-            *charge = Charge::new(reserve);
-            charged = charge.set(bytes);
+    /// Decompresses a complete message if necessary, and charges the result.
+    #[inline]
+    fn unpack(&mut self, mut message: Bytes, encoding: Option<Encoding>) -> Result<Bytes> {
+        if let Some(encoding) = encoding {
+            let reserve = |bytes| match &mut self.intake {
+                Some(intake) => intake.reserve(message.len() + bytes),
+                None => Ok(()),
+            };
+            let limit_bytes = encoded_limit_bytes(self.limit_bytes);
+            message = encoding
+                .decompress(&message, limit_bytes, self.method.path(), reserve)?
+                .into();
         }
-        charged.map_err(|it| self.exceeded(it))
+        self.deliver(message)
     }
 
-    fn exceeded(&self, Exceeded(limit_bytes): Exceeded) -> Status {
-        Status::resource_exhausted(format!(
-            "{}: the server has reached its limit of {limit_bytes} bytes of incomplete requests \
-             (GrpcConfig::max_inbound_bytes, --max-buffer-bytes of a tunnel), or this client its \
-             share of them; send fewer large requests at once",
-            self.method.path()
-        ))
+    #[inline]
+    fn deliver(&mut self, message: Bytes) -> Result<Bytes> {
+        let Some(intake) = &mut self.intake else {
+            return Ok(message);
+        };
+        let message = intake.deliver(message)?;
+        intake.reserve(self.deframer.rest_bytes()).map(|()| message)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<()> {
+        match &mut self.intake {
+            Some(intake) => intake.reserve(bytes),
+            None => Ok(()),
+        }
     }
 }
 
@@ -382,22 +378,28 @@ where
             BodyError::Cut => Status::internal(format!(
                 "{path}: the requests end in the middle of a message"
             )),
-            BodyError::Body(error) => match malformed(&*error.into()) {
-                Some(Malformed(what)) => Status::internal(format!("{path}: {what}")),
-                None => Status::cancelled(format!(
-                    "{path}: the caller cancelled the call, or its connection was lost"
-                )),
-            },
+            BodyError::Body(error) => {
+                let error: Box<dyn StdError + Send + Sync> = error.into();
+                if let Some(Malformed(what)) = cause(&*error) {
+                    Status::internal(format!("{path}: {what}"))
+                } else if let Some(Discarded(refusal)) = cause(&*error) {
+                    refusal.clone()
+                } else {
+                    Status::cancelled(format!(
+                        "{path}: the caller cancelled the call, or its connection was lost"
+                    ))
+                }
+            }
         }
     }
 }
 
-/// Returns the [`Malformed`] error among the sources of an error.
-fn malformed<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e Malformed> {
+/// Returns the error of this type among the sources of an error.
+fn cause<'e, E: StdError + 'static>(error: &'e (dyn StdError + 'static)) -> Option<&'e E> {
     let mut source = Some(error);
     while let Some(error) = source {
-        if let Some(malformed) = error.downcast_ref() {
-            return Some(malformed);
+        if let Some(cause) = error.downcast_ref() {
+            return Some(cause);
         }
         source = error.source();
     }
@@ -409,18 +411,16 @@ where
     B: HttpBody<Data = Bytes> + Unpin + Send,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        let inbound = &mut self.get_mut().0;
-        let message = ready!(inbound.poll_message(cx));
-        Poll::Ready(
-            message.map(|message| message.map_err(|error| Self::status(inbound.path(), error))),
-        )
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        let inbound = &mut self.get_mut().0;
-        let batch = ready!(inbound.poll_batch(cx));
-        Poll::Ready(batch.map(|batch| batch.map_err(|error| Self::status(inbound.path(), error))))
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        let inbound = &mut self.0;
+        let next = ready!(inbound.poll(cx, amount));
+        Poll::Ready(Part::of(next.map(|batch| {
+            batch.map_err(|error| Self::status(inbound.path(), error))
+        })))
     }
 }
 
@@ -428,7 +428,8 @@ where
 pub(crate) struct Responses<B, G> {
     pub(crate) inbound: Inbound<B>,
     deadline: Option<CallDeadline>,
-    metadata: Metadata,
+    /// The details of the status in the trailers, if they have arrived as a message.
+    details: Option<Bytes>,
     /// Stops sending requests when the responses are dropped.
     _guard: G,
 }
@@ -442,33 +443,28 @@ where
         Self {
             inbound,
             deadline,
-            metadata: Metadata::new(),
+            details: None,
             _guard: guard,
         }
     }
 
-    /// Returns the next message, or the trailing metadata at the end of the call.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next>> {
-        Poll::Ready(match ready!(self.inbound.poll_message(cx)) {
-            Some(Ok(message)) => Ok(Next::Message(message)),
-            Some(Err(error)) => self.end(Some(error)).map(Next::End),
-            None => self.end(None).map(Next::End),
-        })
-    }
-
-    /// Converts a read item for the caller. At the end of the call, it stores the trailing metadata.
-    fn read<T>(&mut self, polled: Option<Result<T, BodyError<B::Error>>>) -> Option<Result<T>> {
-        let error = match polled {
-            Some(Ok(read)) => return Some(Ok(read)),
-            Some(Err(error)) => Some(error),
-            None => None,
-        };
-        match self.end(error) {
-            Ok(metadata) => {
-                self.metadata = metadata;
-                None
-            }
-            Err(status) => Some(Err(status)),
+    /// Returns the next messages, or the end of the call.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, amount: Amount) -> Poll<Result<Part>> {
+        loop {
+            let error = match ready!(self.inbound.poll(cx, amount)) {
+                Some(Ok(mut batch))
+                    if batch
+                        .first()
+                        .is_some_and(|message| message.starts_with(DETAILS_MARK)) =>
+                {
+                    self.details = batch.next();
+                    continue;
+                }
+                Some(Ok(batch)) => return Poll::Ready(Ok(Part::Messages(batch))),
+                Some(Err(error)) => Some(error),
+                None => None,
+            };
+            return Poll::Ready(self.end(error).map(Part::End));
         }
     }
 
@@ -489,8 +485,18 @@ where
         });
         // The status that the server has sent takes precedence over errors of the body.
         match (status::read(&trailers), end) {
-            (Some(Err(status)), _) => Err(call.ended_with(status)),
+            (Some(Err(status)), _) => Err(match self.details.take() {
+                Some(details) => status::with_long_details(
+                    call.ended_with(status),
+                    &details,
+                    self.inbound.limit_bytes,
+                ),
+                None => call.ended_with(status),
+            }),
             (_, Some(status)) => Err(status),
+            (Some(Ok(_)), None) if self.details.is_some() => Err(Status::internal(format!(
+                "{call}: a response is not protobuf"
+            ))),
             (Some(Ok(metadata)), None) => Ok(metadata),
             (None, None) if self.inbound.has_stopped => Err(Status::internal(format!(
                 "{call}: the server reset the stream (NO_ERROR) and sent no status"
@@ -500,32 +506,18 @@ where
     }
 }
 
-/// The next item of a response stream.
-pub(crate) enum Next {
-    Message(Bytes),
-    End(Metadata),
-}
-
 impl<B, G> BodyStream for Responses<B, G>
 where
     B: HttpBody<Data = Bytes> + Unpin + Send,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
     G: Send + Unpin,
 {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
-        let this = self.get_mut();
-        let message = ready!(this.inbound.poll_message(cx));
-        Poll::Ready(this.read(message))
-    }
-
-    fn poll_batch(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
-        let this = self.get_mut();
-        let batch = ready!(this.inbound.poll_batch(cx));
-        Poll::Ready(this.read(batch))
-    }
-
-    fn trailers(self: Pin<&mut Self>) -> Metadata {
-        std::mem::take(&mut self.get_mut().metadata)
+    fn poll_part(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        amount: Amount,
+    ) -> Poll<Result<Part>> {
+        self.poll(cx, amount)
     }
 }
 
@@ -537,7 +529,12 @@ mod tests {
     use http_body::Frame;
 
     use super::*;
-    use crate::{admission::Quota, code::Code, transport::grpc::protocol::frame::put_prefix};
+    use crate::{
+        admission::InboundMemory,
+        call::{Charge, Peer, Total},
+        code::Code,
+        transport::grpc::protocol::frame::put_prefix,
+    };
 
     /// A body with a single chunk, whose end the test controls.
     struct Sent {
@@ -566,13 +563,15 @@ mod tests {
     }
 
     #[test]
-    fn the_only_message_is_held_until_the_end_has_come() {
-        const MESSAGE: [u8; 60] = [7; 60];
-        let account = Arc::new(Quota::new(100, 1).account(None));
+    fn a_message_is_charged_until_its_call_ends() {
+        static MESSAGE: [u8; 60_000] = [7; 60_000];
+        let memory = InboundMemory::default();
+        memory.total.set(150_000, Total::SETTING);
+        let allowance = memory.allowance(&Peer::Unknown, None, false);
         let cx = &mut Context::from_waker(Waker::noop());
         let encodings = Encoding::ALL.iter().copied().map(Some);
         for encoding in encodings.chain([None]) {
-            let sent = |single| {
+            let sent = || {
                 let message = match encoding {
                     Some(encoding) => encoding.compress(&MESSAGE).unwrap(),
                     None => MESSAGE.to_vec(),
@@ -585,26 +584,32 @@ mod tests {
                     ends: false,
                 };
                 let method = Method::Path("/a.B/C".into());
-                let mut inbound = Inbound::new(body, method, encoding, 1000);
-                inbound.charge_to(&account, None, single);
-                inbound
+                let mut inbound = Inbound::new(body, method, encoding, MESSAGE.len());
+                let mut call = CallMemory::new(Charge::new(&allowance, false), 0).unwrap();
+                inbound.serve(Some(call.intake(None)));
+                inbound.keep_in(Some(&mut call));
+                (inbound, call)
             };
-            let mut first = sent(true);
+            let check_refused = || {
+                let refused = sent()
+                    .0
+                    .poll_message(&mut Context::from_waker(Waker::noop()));
+                let Poll::Ready(Some(Err(BodyError::Malformed(status)))) = refused else {
+                    panic!("there is room for one");
+                };
+                assert_eq!(status.code(), Code::ResourceExhausted);
+            };
+            let (mut first, call) = sent();
             let message = first.poll_message(cx);
             assert!(matches!(message, Poll::Ready(Some(Ok(message))) if message[..] == MESSAGE));
             assert!(first.poll_message(cx).is_pending());
-            let refused = sent(true).poll_message(cx);
-            let Poll::Ready(Some(Err(BodyError::Malformed(status)))) = refused else {
-                panic!("there is room for one");
-            };
-            assert_eq!(status.code(), Code::ResourceExhausted);
-            // A message of a stream is no longer charged when it is complete.
-            let message = sent(false).poll_message(cx);
-            assert!(matches!(message, Poll::Ready(Some(Ok(_)))));
+            check_refused();
             first.body.as_mut().unwrap().ends = true;
             assert!(matches!(first.poll_message(cx), Poll::Ready(None)));
-            let message = sent(true).poll_message(cx);
-            assert!(matches!(message, Poll::Ready(Some(Ok(_)))));
+            drop(first);
+            check_refused();
+            drop(call);
+            assert_eq!(memory.total.gauge().0, 0);
         }
     }
 }

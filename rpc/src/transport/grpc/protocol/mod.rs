@@ -10,18 +10,14 @@ mod spares;
 pub(super) mod status;
 pub(super) mod timeout;
 
+pub use self::compression::{Compressing, Compression};
 #[cfg(feature = "grpc-connect")]
 pub(super) use self::inbound::BodyError;
 #[cfg(feature = "grpc-web")]
 pub(super) use self::inbound::Malformed;
-pub use self::{
-    compression::{Compressing, Compression},
-    encoding::Encoding,
-    status::MAX_DETAILS_HEADER_BYTES,
-};
 pub(super) use self::{
     frame::{PREFIX_BYTES, is_one_message},
-    inbound::{Inbound, Next, Requests, Responses},
+    inbound::{Inbound, Requests, Responses},
     outbound::{Cancelled, Outbound, Side},
 };
 pub(crate) use crate::call::encoding;

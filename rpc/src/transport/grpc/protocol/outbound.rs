@@ -20,10 +20,11 @@ use super::{
 };
 use crate::size_limits::SizeLimits;
 use crate::{
-    call::{Batch, Body, Compression, Method, Wish, check_size},
+    call::{Batch, Body, Compression, CompressionChoice, Method, check_size},
     platform::has_workers,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
+    wire::StatusHead,
 };
 
 /// Maximum size of messages that are copied into a shared chunk. Larger messages are sent without copying.
@@ -53,6 +54,8 @@ pub(crate) struct Outbound {
     /// Sending the last chunk has woken the connection, which must not wait while the next item is computed.
     wakes_worker: bool,
     sizes: SizeLimits,
+    /// Whether the client reads long details of a status from a message.
+    sends_long_details: bool,
 }
 
 /// The side that sends.
@@ -78,6 +81,7 @@ impl Outbound {
             done: false,
             wakes_worker: false,
             sizes: SizeLimits::new(),
+            sends_long_details: false,
         }
     }
 
@@ -86,15 +90,6 @@ impl Outbound {
         let method = Method::Path("".into());
         Self {
             done: true,
-            ..Self::new(Body::empty(), method, None, Side::Server)
-        }
-    }
-
-    /// Creates a body without messages that ends with `status`, for a response whose headers were already sent.
-    pub(crate) fn ended(status: Status) -> Self {
-        let method = Method::Path("".into());
-        Self {
-            end: Some(Err(status)),
             ..Self::new(Body::empty(), method, None, Side::Server)
         }
     }
@@ -111,11 +106,16 @@ impl Outbound {
         self
     }
 
-    fn wish(&self) -> Wish {
+    pub(crate) const fn with_long_details(mut self, are_read: bool) -> Self {
+        self.sends_long_details = are_read;
+        self
+    }
+
+    fn choice(&self) -> CompressionChoice {
         match (&self.compression, self.side) {
-            (None, _) => Wish::Never,
-            (Some(compression), Side::Client) => compression.requests.wish(),
-            (Some(compression), Side::Server) => compression.responses.wish(),
+            (None, _) => CompressionChoice::Never,
+            (Some(compression), Side::Client) => compression.requests.choice(),
+            (Some(compression), Side::Server) => compression.responses.choice(),
         }
     }
 
@@ -146,6 +146,21 @@ impl Outbound {
         (self.body, self.batch) = (Body::empty(), Batch::EMPTY);
     }
 
+    #[cold]
+    fn fail_with_details(&mut self, status: Status) {
+        let is_long = self.sends_long_details && status::has_long_details(&status, self.sizes);
+        match is_long
+            .then(|| StatusHead::split_details(&status, status::DETAILS_MARK, self.sizes))
+            .flatten()
+        {
+            Some((status, details)) => {
+                self.put_framed(false, details);
+                self.fail(status);
+            }
+            None => self.fail(status),
+        }
+    }
+
     /// Returns the next messages. A panic in the message stream, for example in middleware, ends only this call.
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Batch>>> {
         if mem::take(&mut self.wakes_worker) {
@@ -154,7 +169,7 @@ impl Outbound {
         }
         // The sender sets its choice while it creates a message. Messages are read one by one, so that a choice does not apply to messages
         // that were created earlier.
-        let one_by_one = self.wish() != Wish::Never;
+        let one_by_one = self.choice() != CompressionChoice::Never;
         let body = &mut self.body;
         let poll = || {
             if one_by_one {
@@ -178,7 +193,7 @@ impl Outbound {
             }
             match self.poll_batch(cx) {
                 Poll::Ready(Some(Ok(batch))) => self.batch = batch,
-                Poll::Ready(Some(Err(status))) => self.fail(status),
+                Poll::Ready(Some(Err(status))) => self.fail_with_details(status),
                 Poll::Ready(None) => self.end = Some(Ok(())),
                 Poll::Pending if self.chunk.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
@@ -220,7 +235,7 @@ impl Outbound {
         )?;
         if let Some(encoding) = self.encoding
             && let Some(compressed) =
-                encoding.compress_as(self.wish(), &message, self.sizes.message_bytes())?
+                encoding.compress_as(self.choice(), &message, self.sizes.message_bytes())?
         {
             self.put_framed(true, compressed.into());
             return Ok(());
@@ -351,16 +366,20 @@ mod tests {
     use http_body::Body as _;
 
     use super::*;
-    use crate::{call::BodyStream, metadata::Metadata};
+    use crate::{
+        call::{Amount, BodyStream, Part},
+        metadata::Metadata,
+    };
 
     struct Items(Vec<Result<Bytes>>);
 
     impl BodyStream for Items {
-        fn poll_message(
+        fn poll_part(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
-        ) -> Poll<Option<Result<Bytes>>> {
-            Poll::Ready((!self.0.is_empty()).then(|| self.0.remove(0)))
+            _: Amount,
+        ) -> Poll<Result<Part>> {
+            Poll::Ready((!self.0.is_empty()).then(|| self.0.remove(0))).map(Part::of)
         }
     }
 
@@ -407,18 +426,19 @@ mod tests {
         struct Saying(Arc<Compression>, Vec<(Option<bool>, Bytes)>);
 
         impl BodyStream for Saying {
-            fn poll_message(
+            fn poll_part(
                 mut self: Pin<&mut Self>,
                 _: &mut Context<'_>,
-            ) -> Poll<Option<Result<Bytes>>> {
+                _: Amount,
+            ) -> Poll<Result<Part>> {
                 if self.1.is_empty() {
-                    return Poll::Ready(None);
+                    return Poll::Ready(Ok(Part::End(Metadata::new())));
                 }
-                let (wish, message) = self.1.remove(0);
-                if let Some(wish) = wish {
-                    self.0.responses.set_wish(wish);
+                let (choice, message) = self.1.remove(0);
+                if let Some(choice) = choice {
+                    self.0.responses.set_choice(choice);
                 }
-                Poll::Ready(Some(Ok(message)))
+                Poll::Ready(Some(Ok(message))).map(Part::of)
             }
         }
 

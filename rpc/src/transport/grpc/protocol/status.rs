@@ -18,13 +18,8 @@ use crate::{
     code::Code,
     metadata::Metadata,
     status::{Detail, Result, Status},
-    wire::limits::CUT_MARK,
+    wire::{StatusHead, limits::CUT_MARK},
 };
-
-/// Default limit for error details in base64. It grows with the limit for metadata.
-/// Together with the metadata and the message, they stay below the header size that
-/// clients accept.
-pub const MAX_DETAILS_HEADER_BYTES: usize = 8 * 1024;
 
 /// `google.rpc.Status`, the content of `grpc-status-details-bin`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -68,6 +63,7 @@ pub(crate) fn write(status: &Status, block: &mut HeaderMap) {
 }
 
 pub(crate) fn write_within(status: &Status, sizes: SizeLimits, block: &mut HeaderMap) {
+    let status = &*status.for_peer();
     block.insert(GRPC_STATUS, HeaderValue::from(status.code().number()));
     let message = cut(status.message(), sizes);
     if !message.is_empty() {
@@ -102,6 +98,29 @@ pub(crate) fn write_within(status: &Status, sizes: SizeLimits, block: &mut Heade
     }
 }
 
+/// Begins the message with the details that are too long for the trailers. No protobuf message begins with zero.
+pub(crate) const DETAILS_MARK: &[u8] = b"\0blixard-details\0";
+
+/// Returns whether the trailers have no room for the details of a status.
+pub(crate) fn has_long_details(status: &Status, sizes: SizeLimits) -> bool {
+    let room_bytes = sizes.of_responses().metadata_bytes() / 4 * 3;
+    match status.raw_details() {
+        Some(raw) => raw.len() > room_bytes,
+        None => {
+            !status.details().is_empty()
+                && encode_details(status, status.for_peer().message()).len() > room_bytes
+        }
+    }
+}
+
+/// Adds the details that have arrived as a message.
+pub(crate) fn with_long_details(status: Status, message: &[u8], limit_bytes: usize) -> Status {
+    let sizes = SizeLimits::new().max_message_bytes(limit_bytes);
+    StatusHead::with_details(status, &message[DETAILS_MARK.len()..], sizes).unwrap_or_else(
+        |error| Status::internal(format!("the details of a status cannot be read: {error}")),
+    )
+}
+
 fn encode_details(status: &Status, message: &str) -> Vec<u8> {
     let proto = StatusProto {
         code: i32::try_from(status.code().number()).unwrap_or_default(),
@@ -125,7 +144,7 @@ fn write_details(status: &Status, details: &[u8], limit_bytes: usize, block: &mu
             code = %status.code(),
             bytes = encoded.len(),
             limit_bytes,
-            "the details of a status were left out: in base64 they exceed MAX_DETAILS_HEADER_BYTES; send smaller details, or send them as a message"
+            "the details of a status were left out: in base64 they exceed `max_metadata_bytes`; send smaller details, or send them as a message"
         );
         return;
     }
@@ -171,7 +190,9 @@ pub(crate) fn read(block: &HeaderMap) -> Option<Result<Metadata>> {
     let message = block
         .get(GRPC_MESSAGE)
         .map_or_else(String::new, |value| percent_decode(value.as_bytes()));
-    let mut status = Status::new(code, message).with_metadata(metadata);
+    let mut status = Status::new(code, message)
+        .with_metadata(metadata)
+        .received();
     if let Some(Ok(raw)) = block.get(GRPC_DETAILS).map(|value| BASE64.decode(value)) {
         status = with_details(status, raw.into());
     }
@@ -478,7 +499,10 @@ mod tests {
         for (limit, value) in [
             ("MAX_STATUS_MESSAGE_BYTES", "limit_bytes=4096"),
             ("MAX_METADATA_BYTES", "limit_bytes=8192"),
-            ("MAX_DETAILS_HEADER_BYTES", "limit_bytes=8192"),
+            (
+                "`max_metadata_bytes`; send smaller details",
+                "limit_bytes=8192",
+            ),
         ] {
             let line = lines.lines().find(|line| line.contains(limit));
             assert!(line.is_some_and(|line| line.contains(value)), "{lines}");

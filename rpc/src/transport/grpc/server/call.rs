@@ -11,31 +11,33 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::lazy};
+use futures_util::FutureExt;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode, Uri,
+    HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode,
     header::{ACCEPT, ALLOW, CONTENT_TYPE, USER_AGENT},
+    request::Parts,
     uri::PathAndQuery,
 };
 use http_body::Body as HttpBody;
 use tokio::time::Instant;
 
 use super::caller::Callers;
+use crate::oneway::SequenceSlot;
 use crate::size_limits::SizeLimits;
 use crate::{
-    admission::Accounts,
-    admission::{Account, Quota},
+    admission::InboundMemory,
     agreement::{Claim, Claimed},
-    call::{Body, Compression, Extensions, Method, Peer, Request, Response, check_metadata},
-    call::{Subscribed, Ticket},
+    call::Subscribed,
+    call::{
+        Arrival, Body, CallMemory, Compression, Method, Peer, Request, Response, check_metadata,
+    },
     codec::Codec,
     dispatch::Dispatch,
     metadata::Metadata,
     method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
-    server::{check_response, panicked},
+    server::{execute, panicked},
     status::{Result, Status},
     transport::grpc::{
-        config::{MAX_INBOUND_BYTES, MIN_RESERVED_BYTES},
         http2::ReceivedBody,
         protocol::{
             Inbound, Outbound, Requests, Side, claim,
@@ -54,23 +56,19 @@ pub(crate) struct MessageOptions {
     accept: Vec<Encoding>,
     accept_header: Option<HeaderValue>,
     send: Vec<Encoding>,
-    /// Limit of this transport. With its default, the limit of the dispatch applies.
-    max_message_bytes: usize,
-    /// Limits the memory of incomplete requests.
-    inbound_bytes: Arc<Quota>,
-    /// Account for the requests of clients without [`Accounts`].
-    account: Arc<Account>,
+    /// Limit of this transport. `None` if the limit of the dispatch applies.
+    max_message_bytes: Option<usize>,
+    /// Whether these are the options of a `GrpcService`, whose dispatch decides about the compression of responses.
+    is_service: bool,
 }
 
 impl Default for MessageOptions {
-    /// Returns options that accept compressed requests, send uncompressed responses, and use the size limits of the methods.
+    /// Returns the options of a `GrpcService`, which accept compressed requests and use the size limits of the methods.
     fn default() -> Self {
-        Self::new(
-            Encoding::ALL.to_vec(),
-            Vec::new(),
-            MAX_MESSAGE_BYTES,
-            MAX_INBOUND_BYTES,
-        )
+        Self {
+            is_service: true,
+            ..Self::new(Encoding::ALL.to_vec(), Vec::new(), None)
+        }
     }
 }
 
@@ -78,33 +76,30 @@ impl MessageOptions {
     pub(crate) fn new(
         accept: Vec<Encoding>,
         send: Vec<Encoding>,
-        max_message_bytes: usize,
-        max_inbound_bytes: usize,
+        max_message_bytes: Option<usize>,
     ) -> Self {
-        let inbound_bytes = Quota::new(max_inbound_bytes, MIN_RESERVED_BYTES);
         Self {
             accept_header: headers::encodings(&accept),
             accept,
             send,
             max_message_bytes,
-            account: Arc::new(inbound_bytes.account(None)),
-            inbound_bytes,
+            is_service: false,
         }
     }
 
     /// Returns the limits of calls, and the limit for their requests, which may be lower.
     #[inline]
     fn sizes(&self, of_dispatch: SizeLimits) -> (SizeLimits, usize) {
-        if self.max_message_bytes == MAX_MESSAGE_BYTES {
+        let Some(max_message_bytes) = self.max_message_bytes else {
             return (of_dispatch, of_dispatch.message_bytes());
-        }
-        let own = of_dispatch.max_message_bytes(self.max_message_bytes);
+        };
+        let own = of_dispatch.max_message_bytes(max_message_bytes);
         (own.max(of_dispatch), own.message_bytes())
     }
 
-    /// Returns the limit for the memory of incomplete requests.
-    pub(crate) const fn inbound_bytes(&self) -> &Arc<Quota> {
-        &self.inbound_bytes
+    /// Lets the default total of memory follow the limit of this transport.
+    pub(super) fn fit(&self, memory: &InboundMemory) {
+        memory.total.fit(self.sizes(SizeLimits::new()).1);
     }
 
     /// Returns the encoding of responses to a client that accepts these encodings.
@@ -122,22 +117,66 @@ impl MessageOptions {
     }
 
     pub(crate) fn set_max_message_bytes(&mut self, max: usize) {
-        self.max_message_bytes = max;
+        self.max_message_bytes = Some(max).filter(|max| *max != MAX_MESSAGE_BYTES);
+    }
+}
+
+/// What a server has decided about a call before it reads the headers.
+pub(crate) struct Admitted {
+    /// The method of the path, without its query.
+    pub(super) method: Option<&'static MethodDescriptor>,
+    pub(super) refusal: Option<Status>,
+    /// `None` if the call is refused, or comes from this program.
+    pub(super) memory: Option<CallMemory>,
+    pub(super) slot: Option<Arc<SequenceSlot>>,
+    pub(super) subscribed: Option<Subscribed>,
+}
+
+impl Admitted {
+    #[inline]
+    pub(super) fn new(
+        method: Option<&'static MethodDescriptor>,
+        memory: Result<Option<CallMemory>>,
+    ) -> Self {
+        let (memory, refusal) = match memory {
+            Ok(memory) => (memory, None),
+            Err(refusal) => (None, Some(refusal)),
+        };
+        Self {
+            method,
+            refusal,
+            memory,
+            slot: None,
+            subscribed: None,
+        }
+    }
+
+    /// Passes the state of the call to its request, and returns the memory of the call with that of the metadata.
+    #[inline]
+    pub(super) fn complete(self, request: &mut Request) -> Result<Option<CallMemory>> {
+        if self.slot.is_some() || self.subscribed.is_some() {
+            let rare = request.state.rare_mut();
+            (rare.slot, rare.subscribed) = (self.slot.map(|slot| slot as _), self.subscribed);
+        }
+        let mut memory = self.memory;
+        if let Some(memory) = &mut memory
+            && !request.metadata.is_empty()
+        {
+            memory.add(request.metadata.size_bytes())?;
+        }
+        Ok(memory)
     }
 }
 
 /// Handles a request. Requests that are not gRPC receive an HTTP error, and all others a gRPC status.
 ///
-/// The memory of incomplete requests is charged to `accounts`, if the server has accounts for each client.
-///
 /// The request is read before this function returns. The future is therefore small, and cheap to allocate and to move.
 pub(crate) fn answer<'a, D, B>(
     dispatch: &'a D,
     options: &'a MessageOptions,
-    accounts: Option<&Accounts>,
     peer: Peer,
     callers: &Callers,
-    refusal: Option<Status>,
+    admitted: Admitted,
     request: http::Request<B>,
 ) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B>
 where
@@ -145,10 +184,12 @@ where
     B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    match read_call(dispatch, options, accounts, peer, callers, refusal, request) {
-        Ok((request, reply)) => dispatched(dispatch, request)
-            .map(|answered| reply.with(answered))
-            .left_future(),
+    match read_call(dispatch, options, peer, callers, admitted, request) {
+        Ok((request, memory, reply)) => {
+            execute(request, memory, |request| dispatch.dispatch(request))
+                .map(|answered| reply.with(answered))
+                .left_future()
+        }
         Err(response) => ready(response).map(|response| *response).right_future(),
     }
 }
@@ -160,18 +201,17 @@ where
 fn read_call<'a, D, B>(
     dispatch: &D,
     options: &'a MessageOptions,
-    accounts: Option<&Accounts>,
     peer: Peer,
     callers: &Callers,
-    refusal: Option<Status>,
+    mut admitted: Admitted,
     request: http::Request<B>,
-) -> Result<(Request, Reply<'a>), Box<http::Response<Outbound>>>
+) -> Result<(Request, Option<CallMemory>, Reply<'a>), Box<http::Response<Outbound>>>
 where
     D: Dispatch,
     B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
     match content_type(&parts.method, &parts.headers) {
         ContentType::Grpc => {}
         ContentType::OtherCodec(name) => {
@@ -185,10 +225,10 @@ where
             return Err(response.into());
         }
     }
-    if let Some(status) = refusal {
+    if let Some(status) = admitted.refusal.take() {
         return Err(refused(&status).into());
     }
-    let head = match Head::read(dispatch, options, callers, &parts.uri, &parts.headers) {
+    let head = match Head::read(dispatch, options, callers, admitted.method, &parts) {
         Ok(head) => head,
         Err(Refusal::Status(status)) => return Err(refused(&status).into()),
         Err(Refusal::Encoding(status)) => {
@@ -204,27 +244,25 @@ where
         }
     };
     let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
+    let reads_long_details = head.reads_long_details;
     let accepted = (head.accepts_encodings)
         .then(|| headers::find(&parts.headers, &GRPC_ACCEPT_ENCODING))
         .flatten();
     let mut request = head.into_request(peer, Body::empty());
-    if let Some(subscribed) = parts.extensions.remove::<Subscribed>() {
-        request.set_extension(subscribed);
-    }
-    if let Some(ticket) = parts.extensions.remove::<Arc<Ticket>>() {
-        request.set_extension(ticket);
-    }
+    let mut memory = admitted
+        .complete(&mut request)
+        .map_err(|status| refused(&status))?;
     if !parts.extensions.is_empty() {
         request.set_extension(parts.extensions);
     }
     let responses = options.response_encoding(accepted);
     // A service of tonic, or the server behind a relay, decides itself whether it compresses.
     // So does a router within another server.
-    let accepted = accepted.filter(|_| request.method.descriptor().is_none() || accounts.is_none());
+    let accepted = accepted.filter(|_| request.method.descriptor().is_none() || options.is_service);
     if Encoding::ALL.is_empty()
         && accepted.is_some()
         && request.peer == Peer::Unknown
-        && accounts.is_none()
+        && options.is_service
     {
         static WARNED: std::sync::Once = std::sync::Once::new();
         WARNED.call_once(|| crate::text::warn("a client accepts compressed responses, which need the feature `grpc-compression` of blixard-rpc"));
@@ -240,6 +278,7 @@ where
         .descriptor()
         .is_none_or(|it| it.shape.server_streams());
     let reply = Reply {
+        reads_long_details,
         fails_early: may_stream && is_official_client(&parts.headers),
         sizes: request.sizes,
         method: request.method.clone(),
@@ -250,33 +289,40 @@ where
     };
     let method = request.method.descriptor();
     let single = method.is_some_and(|method| !method.shape.client_streams());
-    let account = accounts.map_or(&options.account, |accounts| &accounts.inbound_bytes);
-    let reserve = accounts.filter(|_| is_critical(method));
-    let reserve = reserve.map(|accounts| &accounts.critical_inbound_bytes);
     let mut inbound = Inbound::new(body, request.method.clone(), encoding, limit_bytes);
-    inbound.charge_to(account, reserve, single);
+    inbound.serve(memory.as_ref().map(|memory| memory.intake(method)));
     inbound.set_compression(request.compression.clone());
     // A single request that has arrived completely becomes a message. Otherwise the handler waits for the requests, subject to the call's
     // deadline. The handler polls them itself, so no waker is needed here.
     let cx = &mut Context::from_waker(Waker::noop());
     request.body = match single.then(|| inbound.poll_whole(cx)) {
-        Some(Poll::Ready(Ok(message))) => Body::one(message),
+        Some(Poll::Ready(Ok(message))) => {
+            drop(inbound);
+            if let Some(memory) = &mut memory
+                && let Err(status) = memory.add(message.len())
+            {
+                return Err(reply.with(Err(status)).into());
+            }
+            Body::one(message)
+        }
         Some(Poll::Ready(Err(broken))) => {
             let status = Requests::<B>::status(inbound.path(), broken);
             return Err(reply.with(Err(status)).into());
         }
         Some(Poll::Pending) | None => {
+            inbound.keep_in(memory.as_mut());
             inbound.may_stall();
             Body::stream(Requests(inbound))
         }
     };
-    Ok((request, reply))
+    Ok((request, memory, reply))
 }
 
 /// The properties of a call that its response depends on.
 pub(super) struct Reply<'a> {
     /// Whether a stream that fails at once is answered without initial headers.
     fails_early: bool,
+    reads_long_details: bool,
     sizes: SizeLimits,
     method: Method,
     deadline: Option<Instant>,
@@ -299,10 +345,19 @@ impl Reply<'_> {
             }
             answered => answered,
         };
+        let has_long_details = self.reads_long_details
+            && answered
+                .as_ref()
+                .is_err_and(|status| status::has_long_details(status, self.sizes));
+        let answered = match answered {
+            Err(status) if has_long_details => Ok(Response::new(Body::failed(status))),
+            answered => answered,
+        };
         let mut response = match answered {
             Ok(Response { metadata, body }) => {
                 let body = Outbound::new(body, self.method, self.encoding, Side::Server)
                     .with_deadline(self.deadline)
+                    .with_long_details(self.reads_long_details)
                     .with_sizes(self.sizes)
                     .with_compression(self.compression);
                 let mut response = http::Response::new(body);
@@ -310,6 +365,9 @@ impl Reply<'_> {
                 block.insert(CONTENT_TYPE, headers::CONTENT_TYPE);
                 if let Some(encoding) = self.encoding {
                     block.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
+                }
+                if has_long_details {
+                    block.insert(headers::LONG_DETAILS, HeaderValue::from_static("1"));
                 }
                 headers::write(&metadata, block);
                 response
@@ -334,11 +392,6 @@ fn is_official_client(block: &HeaderMap) -> bool {
     })
 }
 
-/// Returns whether the server declares a method as critical. The priority in a client's headers does not count.
-pub(crate) fn is_critical(method: Option<&MethodDescriptor>) -> bool {
-    method.is_some_and(|method| method.priority == Priority::Critical)
-}
-
 /// Creates a response that contains only a status.
 pub(crate) fn refused(status: &Status) -> http::Response<Outbound> {
     failed(status, SizeLimits::new())
@@ -352,22 +405,6 @@ fn failed(status: &Status, sizes: SizeLimits) -> http::Response<Outbound> {
     response
 }
 
-/// Calls the handler. A panic in the handler ends only this call.
-pub(super) fn dispatched<D: Dispatch>(
-    dispatch: &D,
-    request: Request,
-) -> impl Future<Output = Result<Response>> {
-    let sizes = request.sizes;
-    let call = match catch_unwind(AssertUnwindSafe(|| dispatch.dispatch(request))) {
-        Ok(call) => AssertUnwindSafe(call).catch_unwind().left_future(),
-        Err(panic) => lazy(|_| Err(panic)).right_future(),
-    };
-    call.map(move |answered| {
-        let response = answered.map_err(|_| panicked())??;
-        check_response(&response, sizes).map(|()| response)
-    })
-}
-
 /// The information in the headers of a call.
 pub(super) struct Head {
     pub(super) method: Method,
@@ -378,9 +415,11 @@ pub(super) struct Head {
     pub(super) encoding: Option<Encoding>,
     pub(super) limit_bytes: usize,
     sizes: SizeLimits,
-    extensions: Extensions,
+    arrival: Arc<Arrival>,
     claim: (Claimed, Option<Claim>),
     accepts_encodings: bool,
+    reads_long_details: bool,
+    is_forwarded: bool,
 }
 
 pub(super) enum Refusal {
@@ -401,12 +440,13 @@ impl Head {
         dispatch: &D,
         options: &MessageOptions,
         callers: &Callers,
-        uri: &Uri,
-        block: &HeaderMap,
+        known: Option<&'static MethodDescriptor>,
+        parts: &Parts,
     ) -> Result<Self, Refusal> {
+        let (uri, block) = (&parts.uri, &parts.headers);
         // Includes the query, since a path with a query does not name a method.
         let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
-        let known = dispatch.resolve(path);
+        let known = known.filter(|_| uri.query().is_none());
         let method = known.map_or_else(|| Method::Path(path.into()), Method::Known);
         let found = OfRequest::find(block);
         let deadline = deadline_of(found.timeout, &method)?;
@@ -430,7 +470,7 @@ impl Head {
         } else {
             Metadata::new()
         };
-        let (sizes, request_bytes) = options.sizes(dispatch.size_limits());
+        let (sizes, request_bytes) = options.sizes(dispatch.terminal().size_limits());
         check_metadata(&metadata, sizes, method.path(), "request")?;
         let priority = found
             .priority
@@ -446,7 +486,9 @@ impl Head {
             encoding,
             limit_bytes: limit_bytes.min(request_bytes),
             sizes,
-            extensions: callers.extensions(uri, block, found.user_agent),
+            arrival: callers.arrival(uri, block, found.user_agent),
+            is_forwarded: found.forwarded.is_some(),
+            reads_long_details: found.long_details.is_some(),
             accepts_encodings: found.accept_encoding.is_some(),
             claim: claim::read(block, found.schema, known),
         })
@@ -460,10 +502,14 @@ impl Head {
             deadline: self.deadline,
             peer,
             sizes: self.sizes,
-            extensions: self.extensions,
+
             claimed: self.claim.0,
             ..Request::of(self.method, Codec::Protobuf, self.priority, body)
         };
+        request.arrive(self.arrival);
+        if self.is_forwarded {
+            request.state.rare_mut().is_forwarded = true;
+        }
         if let claim @ Some(_) = self.claim.1 {
             request.set_claim(claim);
         }

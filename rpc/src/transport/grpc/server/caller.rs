@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    panic::AssertUnwindSafe,
     sync::{Arc, OnceLock},
 };
 
@@ -12,23 +11,23 @@ use tonic::transport::server::{self as tonic_server, Connected};
 #[cfg(unix)]
 use crate::transport::grpc::socket::unix_socket;
 use crate::{
-    call::{Extensions, HttpCaller, Peer},
+    call::{Arrival, HttpCaller, Peer},
     transport::grpc::{
         protocol::headers::find,
         socket::{GivenStream, Rewind},
     },
 };
 
-/// Creates the extensions of the calls on one connection.
+/// Describes the caller to the calls on one connection.
 pub(crate) struct Callers {
     pub(super) socket: HttpCaller,
-    base: Extensions,
+    base: Arrival,
     /// Most clients send the same headers with each call. These calls share the first value.
-    first: OnceLock<(HttpCaller, Extensions)>,
+    first: OnceLock<Arc<Arrival>>,
 }
 
 impl Callers {
-    pub(crate) const fn new(socket: HttpCaller, base: Extensions) -> Self {
+    pub(crate) const fn new(socket: HttpCaller, base: Arrival) -> Self {
         Self {
             socket,
             base,
@@ -37,12 +36,12 @@ impl Callers {
     }
 
     #[inline]
-    pub(super) fn extensions(
+    pub(super) fn arrival(
         &self,
         uri: &Uri,
         block: &HeaderMap,
         user_agent: Option<&HeaderValue>,
-    ) -> Extensions {
+    ) -> Arc<Arrival> {
         let authority = uri
             .authority()
             .map(|it| it.as_str().as_bytes())
@@ -55,18 +54,17 @@ impl Callers {
                 user_agent: user_agent.map(text),
                 ..self.socket.clone()
             };
-            let mut extensions = self.base.clone();
-            extensions.insert(caller.clone());
-            (caller, extensions)
+            Arc::new(Arrival {
+                http: Some(caller),
+                ..self.base.clone()
+            })
         };
-        let (first, extensions) = self.first.get_or_init(create);
-        let is_same = first.authority.as_ref().map(String::as_bytes) == authority
-            && first.user_agent.as_ref().map(String::as_bytes) == user_agent;
-        if is_same {
-            extensions.clone()
-        } else {
-            create().1
-        }
+        let first = self.first.get_or_init(create);
+        let is_same = first.http.as_ref().is_some_and(|first| {
+            first.authority.as_ref().map(String::as_bytes) == authority
+                && first.user_agent.as_ref().map(String::as_bytes) == user_agent
+        });
+        if is_same { Arc::clone(first) } else { create() }
     }
 }
 
@@ -89,7 +87,7 @@ pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
         for_tonic.insert(stream.connect_info());
     }
     HttpCaller {
-        for_tonic: Some(Arc::new(AssertUnwindSafe(for_tonic))),
+        for_tonic: Some(Arc::new(for_tonic)),
         is_irreplaceable: given.is_some(),
         address: match peer {
             Peer::Address(address) => Some(*address),

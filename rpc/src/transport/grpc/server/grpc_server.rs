@@ -1,9 +1,6 @@
 //! [`GrpcServer`]: accepts connections and serves a [`Router`] on them. The modules `handshake` and `http2` handle each connection.
 
-use std::{
-    collections::HashMap, convert::Infallible, future::pending, io, net::SocketAddr, pin::pin,
-    sync::Arc, time::Duration,
-};
+use std::{future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     net::ToSocketAddrs,
@@ -11,7 +8,6 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
-use tonic::{body::Body as TonicBody, server::NamedService};
 
 #[cfg(feature = "grpc-connect")]
 use super::connect::ConnectProtocol;
@@ -23,19 +19,19 @@ use super::{
     listener::{self, Listener},
     mounted::MountedServer,
     shutdown::MaxAge,
-    state::{ServerState, TonicService},
+    state::ServerState,
 };
 use crate::platform;
 use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
-    admission::Quota,
+    method::MAX_MESSAGE_BYTES,
     observe::LogLimiter,
     server::Router,
-    status::OneLine,
+    status::{OneLine, Result, Status},
     transport::grpc::{
-        config::{GrpcConfig, MAX_UNREAD_BYTES, MIN_RESERVED_BYTES},
+        config::{GrpcConfig, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
         protocol::encoding::Encoding,
     },
 };
@@ -58,15 +54,19 @@ pub struct GrpcServer {
     config: GrpcConfig,
     accept: Vec<Encoding>,
     send: Vec<Encoding>,
-    tonic_services: HashMap<&'static str, Box<dyn TonicService>>,
+    allows_plaintext: bool,
     max_age: MaxAge,
     max_unread_bytes: usize,
+    /// `None` if the limits of the router apply.
+    max_request_bytes: Option<usize>,
     #[cfg(feature = "grpc-tls")]
     tls: Option<ServerTls>,
     #[cfg(feature = "grpc-web")]
     web: Option<Origins>,
     #[cfg(feature = "grpc-connect")]
     connect: Option<ConnectProtocol>,
+    #[cfg(feature = "grpc-connect")]
+    ignores_unknown_json: bool,
 }
 
 impl GrpcServer {
@@ -85,6 +85,10 @@ impl GrpcServer {
             .flat_map(|first| [first].into_iter().chain(Encoding::ALL))
             .copied()
             .collect();
+        if config.max_inbound_bytes != MAX_INBOUND_BYTES {
+            let total = &router.memory.total;
+            total.set(config.max_inbound_bytes, "GrpcConfig::max_inbound_bytes");
+        }
         if config.keep_alive == GrpcConfig::default().keep_alive {
             config.keep_alive = router
                 .max_silence
@@ -96,16 +100,34 @@ impl GrpcServer {
             config,
             accept: Encoding::ALL.to_vec(),
             send,
-            tonic_services: HashMap::new(),
+            allows_plaintext: false,
             max_age: MaxAge::default(),
             max_unread_bytes: MAX_UNREAD_BYTES,
+            max_request_bytes: Some(config.max_message_bytes)
+                .filter(|max| *max != MAX_MESSAGE_BYTES),
             #[cfg(feature = "grpc-tls")]
             tls: None,
             #[cfg(feature = "grpc-web")]
             web: None,
             #[cfg(feature = "grpc-connect")]
             connect: None,
+            #[cfg(feature = "grpc-connect")]
+            ignores_unknown_json: false,
         }
+    }
+
+    /// Sets [`GrpcConfig::max_message_bytes`], also if the value equals the default.
+    #[cfg(feature = "config")]
+    pub(crate) const fn max_request_bytes(mut self, max: usize) -> Self {
+        self.max_request_bytes = Some(max);
+        self
+    }
+
+    /// Sets [`GrpcConfig::keep_alive`], also if the value equals the default.
+    #[cfg(feature = "config")]
+    pub(crate) const fn keep_alive(mut self, pings: KeepAlive) -> Self {
+        self.config.keep_alive = Some(pings);
+        self
     }
 
     /// Encrypts all connections with TLS.
@@ -114,6 +136,54 @@ impl GrpcServer {
     pub fn tls(mut self, tls: ServerTls) -> Self {
         self.tls = Some(tls);
         self
+    }
+
+    /// Serves without TLS on an address that other hosts can reach. Use it only if the network is trusted, or if a proxy or a mesh
+    /// encrypts the connections. On loopback, the setting is not needed.
+    #[must_use]
+    pub const fn plaintext(mut self) -> Self {
+        self.allows_plaintext = true;
+        self
+    }
+
+    /// Prepares the server for listening on `address`. Its revocations last as long as the key of its certificate, unless they have a file.
+    pub(crate) fn prepare(&self, address: SocketAddr) -> Result<()> {
+        self.check_exposure(address)?;
+        #[cfg(feature = "grpc-tls")]
+        if let Some(peers) = self
+            .router
+            .peers
+            .as_ref()
+            .filter(|peers| !peers.is_stored())
+            && let Some(name) = self.tls.as_ref().and_then(ServerTls::key_name)
+        {
+            peers.store_in(platform::StateFile::of_key(name, None, "revoked"))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the author has asked for everything that listening on `address` exposes.
+    pub(crate) fn check_exposure(&self, address: SocketAddr) -> Result<()> {
+        #[cfg(feature = "grpc-tls")]
+        let checks_certificates = self.tls.as_ref().is_some_and(ServerTls::is_mutual);
+        #[cfg(not(feature = "grpc-tls"))]
+        let checks_certificates = false;
+        let mut missing = Vec::new();
+        if !self.has_tls() && !self.allows_plaintext {
+            missing.push("it has no TLS: set up TLS, or add `.plaintext()` (in TOML: `plaintext = true` in `[grpc]`)");
+        }
+        if !checks_certificates && !self.router.names_its_callers() {
+            missing.push(
+                "nothing says who may call: add `Authorize`, `admit` or `ServerTls::mutual`, or `.allow_everyone()` (in TOML: `allow_everyone = true`)",
+            );
+        }
+        if missing.is_empty() || address.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        Err(Status::invalid_argument(format!(
+            "other hosts can reach gRPC on {address}, but {}; or listen on 127.0.0.1",
+            missing.join("; and ")
+        )))
     }
 
     #[allow(clippy::unused_self, reason = "TLS is a feature")]
@@ -140,8 +210,8 @@ impl GrpcServer {
     /// curl -H 'content-type: application/json' -d '{"name": "Ada"}' http://127.0.0.1:50051/demo.v1.Greeter/Greet
     /// ```
     ///
-    /// All methods of the router are available, with POST. Bidirectional calls need HTTP/2. Unknown fields in JSON are ignored, as in
-    /// protobuf. Web pages may call only if [`web`](Self::web) allows their origin.
+    /// All methods of the router are available, with POST. Bidirectional calls need HTTP/2. JSON with an unknown field or enum
+    /// value is refused with the nearest known name. Web pages may call only if [`web`](Self::web) allows their origin.
     #[cfg(feature = "grpc-connect")]
     #[must_use]
     pub fn connect_protocol(self) -> Self {
@@ -159,27 +229,21 @@ impl GrpcServer {
         forwarded: impl Fn() -> F + Send + Sync + 'static,
     ) -> Self
     where
-        F: Future<Output = crate::status::Result<prost_reflect::DescriptorPool>> + Send + 'static,
+        F: Future<Output = Result<prost_reflect::DescriptorPool>> + Send + 'static,
     {
         self.connect = Some(ConnectProtocol::new(forwarded));
         self.web.get_or_insert_with(|| Origins::only([""; 0]));
         self
     }
 
-    /// Enables gRPC reflection, so that clients can list the services. Prefer [`Router::reflection`], which applies to all transports.
+    /// Sets whether the Connect protocol ignores unknown fields and enum values in JSON. The default is `false`.
     ///
-    /// # Errors
-    /// Returns an error if two types of a package have the same name, or if the descriptor set of a service does not match the service.
-    ///
-    /// # Panics
-    /// Panics if the server has another implementation of reflection.
-    #[track_caller]
-    pub fn reflection(mut self) -> Result<Self, crate::proto::SchemaError> {
-        self.router = self.router.reflection()?;
-        for name in self.tonic_services.keys() {
-            self.check_free(name, false);
-        }
-        Ok(self)
+    /// Clients of a newer version can then call. However, a handler also runs with a default in place of a misspelt name.
+    #[cfg(feature = "grpc-connect")]
+    #[must_use]
+    pub fn ignore_unknown_json(mut self, ignore: bool) -> Self {
+        self.ignores_unknown_json = ignore;
+        self
     }
 
     /// Sets the encodings in which compressed requests are accepted. The default is [`Encoding::ALL`].
@@ -189,52 +253,11 @@ impl GrpcServer {
         self
     }
 
-    /// Compresses responses with the first of these encodings that the client accepts. Prefer
-    /// [`router.compress(..)`](crate::guide::messages#compression), which applies to all transports.
-    ///
-    /// By default, responses are not compressed.
-    #[must_use]
-    pub fn send_compressed(mut self, encodings: &[Encoding]) -> Self {
-        self.send = encodings.to_vec();
+    /// Compresses responses only with `encoding`, as the key `grpc.compression` of a configuration file asks.
+    #[cfg(all(feature = "config", feature = "grpc-compression"))]
+    pub(crate) fn send_only(mut self, encoding: Encoding) -> Self {
+        self.send = vec![encoding];
         self
-    }
-
-    /// Serves a tonic service beside the router. Prefer [`Router::add_tonic`], which serves it on all transports.
-    ///
-    /// The layers of the router do not apply to its calls. Their deadlines are enforced, and a panic ends only the call that caused it. A
-    /// reflection service takes the place of the router's reflection.
-    ///
-    /// # Panics
-    /// Panics if the server already has a service with the same name.
-    #[must_use]
-    #[track_caller]
-    pub fn add_service<S>(mut self, service: S) -> Self
-    where
-        S: tower_service::Service<
-                http::Request<TonicBody>,
-                Response = http::Response<TonicBody>,
-                Error = Infallible,
-            > + NamedService
-            + Clone
-            + Send
-            + Sync
-            + 'static,
-        S::Future: Send,
-    {
-        let before = self.tonic_services.insert(S::NAME, Box::new(service));
-        // `serve` adds reflection to the router without being asked.
-        if before.is_some() || !S::NAME.starts_with("grpc.reflection.") {
-            self.check_free(S::NAME, before.is_some());
-        }
-        self
-    }
-
-    #[track_caller]
-    fn check_free(&self, name: &str, is_tonic_service: bool) {
-        assert!(
-            !is_tonic_service && self.router.services().all(|known| known.name != name),
-            "the server has a service named {name:?} already"
-        );
     }
 
     /// Sets the maximum age of connections. The server asks clients of older connections to reconnect, and completes the calls in flight.
@@ -272,18 +295,29 @@ impl GrpcServer {
     /// Port 0 selects a free port.
     ///
     /// # Errors
-    /// Returns an error if the address cannot be bound.
+    /// Returns an error if the address cannot be bound. Beyond loopback, the server also needs TLS or [`plaintext`](Self::plaintext), and a
+    /// rule or [`Router::allow_everyone`].
     pub async fn bind(self, address: impl ToSocketAddrs) -> io::Result<GrpcHandle> {
-        Ok(self.spawn(listener::bind(address).await?))
+        let listener = listener::bind(address).await?;
+        if let Some(address) = Listener::local_addr(&listener) {
+            self.prepare(address)?;
+        }
+        Ok(self.spawn(listener))
     }
 
     /// Serves the connections of a listener until [`GrpcHandle::shutdown`]. Prefer [`serve`](crate::serve), unless the program opens its
     /// own listener.
     ///
     /// # Panics
-    /// Panics if it is called outside of a tokio runtime.
+    /// Panics if it is called outside of a tokio runtime, or if [`bind`](Self::bind) would refuse the address of the listener.
     #[must_use]
+    #[track_caller]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
+        if let Some(address) = listener.local_addr()
+            && let Err(refusal) = self.prepare(address)
+        {
+            panic!("{}", refusal.message());
+        }
         let security = Security {
             #[cfg(all(feature = "grpc-tls", not(feature = "grpc-web")))]
             tls: self.tls.clone(),
@@ -314,7 +348,7 @@ impl GrpcServer {
     /// `app.fallback_service(GrpcServer::new(router).connect_protocol().into_service())`. For gRPC,
     /// axum needs its feature `http2`.
     ///
-    /// The protocols, the services and the limits of messages apply. The other server is responsible
+    /// The protocols, the services, the limits of messages and the total of memory apply. The other server is responsible
     /// for connections, the number of calls, unread responses and the shutdown, so calls have no
     /// [`Session`](crate::peers::Session). Handlers read the values of its layers with
     /// [`Context::http_extension`](crate::Context::http_extension). A [`Peer`](crate::Peer) among these
@@ -333,21 +367,21 @@ impl GrpcServer {
     }
 
     fn into_state(self) -> Arc<ServerState> {
-        let max_message_bytes = self.config.max_message_bytes;
-        let max_inbound_bytes = self.config.max_inbound_bytes;
-        let options =
-            MessageOptions::new(self.accept, self.send, max_message_bytes, max_inbound_bytes);
-        let mut shared = ServerState::new(self.router, options, self.tonic_services, self.config);
+        let options = MessageOptions::new(self.accept, self.send, self.max_request_bytes);
+        let mut shared = ServerState::new(self.router, options, self.config);
         shared.max_age = self.max_age;
-        shared.admission.quotas.unread_bytes =
-            Quota::new(self.max_unread_bytes, MIN_RESERVED_BYTES);
+        shared
+            .admission
+            .change_limits(|limits| limits.unread_bytes.max = self.max_unread_bytes);
         #[cfg(feature = "grpc-web")]
         {
             shared.web = self.web;
         }
         #[cfg(feature = "grpc-connect")]
         {
-            shared.connect = self.connect;
+            shared.connect = self
+                .connect
+                .map(|it| it.ignore_unknown(self.ignores_unknown_json));
         }
         let shared = Arc::new(shared);
         shared.add_gauges();

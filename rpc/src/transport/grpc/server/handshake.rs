@@ -26,7 +26,7 @@ use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
-    admission::{Accounts, ClientGroup, Full, MAX_UNKNOWN_CONNECTIONS, PendingConnection, Permit},
+    admission::{ClientGroup, Full, PendingConnection, Permit, Refusal},
     call::HttpCaller,
     status::OneLine,
 };
@@ -34,7 +34,7 @@ use crate::{
     call::Peer,
     link::drain_begins,
     transport::grpc::{
-        config::GrpcConfig,
+        config::{GrpcConfig, PLACE_TIMEOUT},
         socket::{PathAuthority, Rewind},
         tcp::Tcp,
     },
@@ -46,10 +46,6 @@ pub(crate) struct Security {
     #[cfg(feature = "grpc-tls")]
     pub(crate) tls: Option<ServerTls>,
 }
-
-/// Maximum waiting time for a place if no other connection of the same group gets one either. Then the client is told the reason. Most
-/// clients wait longer (clients of this crate five seconds), so they receive the message before they give up.
-const PLACE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Takes a connection through all stages and serves it in a separate task.
 pub(crate) async fn accept<I>(open: OpenConnection, security: Security, io: I, peer: Peer)
@@ -114,7 +110,7 @@ async fn first_bytes<I: AsyncRead + Unpin>(
     if let Ok(first) = timeout(PLACE_TIMEOUT.min(limit), io.any()).await {
         return first;
     }
-    if shared.admission.places.is_full() {
+    if shared.admission.is_full() {
         return Err(io::Error::other(
             "the client has sent nothing, and the server has no room for another connection",
         ));
@@ -171,10 +167,17 @@ where
     let config = &shared.config;
     in_time(config.handshake_timeout, io.preface()).await?;
     drop(handshake);
-    let accounts = shared.accounts(&peer);
-    let place = match place(shared, &peer, &accounts).await {
+    let caller = shared.router.caller(&shared.admission, peer.clone());
+    let place = match shared
+        .admission
+        .admit_connection(&ClientGroup::of(&peer), &caller)
+        .await
+    {
         Ok(place) => place,
-        Err(reason) => {
+        Err(Refusal { full, mut reason }) => {
+            if full == Full::Unknown {
+                reason = format!("{UNKNOWN_PEER} ({reason})");
+            }
             if let Some(left_out) = shared.refused_connections.permit() {
                 tracing::warn!(%peer, reason, left_out, "refused a connection");
             }
@@ -187,8 +190,8 @@ where
     #[cfg(feature = "grpc-web")]
     if shared.web.is_some() && !io.is_http2() {
         platform::spawn(async move {
-            http1::serve(open.shared(), io, peer, socket.0).await;
-            drop((place, accounts, open));
+            http1::serve(open.shared(), io, caller, socket.0).await;
+            drop((place, open));
         });
         return Ok(());
     }
@@ -201,37 +204,11 @@ where
 
     platform::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");
-        let result = http2::serve(open.shared(), io, peer.clone(), socket).await;
+        let result = http2::serve(open.shared(), io, caller, socket).await;
         tracing::debug!(%peer, ?result, "a connection ended");
-        drop((place, accounts, open));
+        drop((place, open));
     });
     Ok(())
-}
-
-/// Waits for a place as long as other connections of the client's group are getting places.
-///
-/// # Errors
-/// Returns the reason for refusing the connection, with the limit and the name of the setting.
-async fn place(shared: &ServerState, peer: &Peer, accounts: &Accounts) -> Result<Permit, String> {
-    let group = ClientGroup::of(peer);
-    let ((max, setting), all) = (
-        group.max_connections(&shared.config),
-        shared.config.max_connections,
-    );
-    let place = shared
-        .admission
-        .place(group, accounts, max, PLACE_TIMEOUT)
-        .await;
-    place.map_err(|full| match full {
-        Full::Peer => format!("{max} connections are open, as many as {setting} allows"),
-        Full::Server => format!("{all} connections are open, as many as GrpcConfig::max_connections allows"),
-        Full::Share => format!(
-            "no place is left for this client among the {all} connections that GrpcConfig::max_connections allows"
-        ),
-        Full::Unknown => format!(
-            "{UNKNOWN_PEER} ({MAX_UNKNOWN_CONNECTIONS} such connections are open, as many as MAX_UNKNOWN_CONNECTIONS allows)"
-        ),
-    })
 }
 
 /// Applies the time limit to a stage of the handshake.
@@ -256,21 +233,6 @@ fn was_shut_down() -> io::Error {
 }
 
 impl ClientGroup {
-    /// Returns the maximum number of connections of the group, and the name of the setting.
-    const fn max_connections(&self, config: &GrpcConfig) -> (usize, &'static str) {
-        match self {
-            Self::Address(_) => (
-                config.max_connections_per_address,
-                "GrpcConfig::max_connections_per_address",
-            ),
-            Self::Identity(_) => (
-                config.max_connections_per_identity,
-                "GrpcConfig::max_connections_per_identity",
-            ),
-            _ => (config.max_connections, "GrpcConfig::max_connections"),
-        }
-    }
-
     /// Returns the maximum number of concurrent handshakes of the group. Peers have no certificate before the handshake.
     fn max_handshakes(&self, config: &GrpcConfig) -> usize {
         let max = match self {

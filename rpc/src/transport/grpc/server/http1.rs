@@ -1,5 +1,6 @@
 //! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web and the Connect protocol are available.
 
+use crate::dispatch::Terminal as _;
 use std::{
     convert::Infallible,
     future::{Future, pending, poll_fn},
@@ -28,41 +29,45 @@ use tokio::{
 use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::{
-    call::refused,
-    connection::{ConnectionContext, ResponseBody},
+    call::{Admitted, refused},
+    connection::ConnectionContext,
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    protocols::ResponseBody,
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
 };
-use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
 use crate::{
-    call::Peer,
+    admission::Caller,
     peers::Traffic,
     platform::waking_workers,
-    status::Status,
     transport::grpc::{
         protocol::{Outbound, headers::is_grpc},
         socket::{LINGER, ReturnOnDrop, linger},
     },
 };
+use crate::{call::HttpCaller, status::OneLine};
 
 /// Time limit for an idle connection, and for receiving the headers of a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the calls of a connection one after the other, until the client closes the connection or the server has drained it.
-pub(crate) async fn serve<I>(shared: &Arc<ServerState>, io: I, peer: Peer, socket: HttpCaller)
-where
+pub(crate) async fn serve<I>(
+    shared: &Arc<ServerState>,
+    io: I,
+    caller: Arc<Caller>,
+    socket: HttpCaller,
+) where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (io, returned) = ReturnOnDrop::new(io);
     // The handlers run on this task.
-    waking_workers(pin!(serve_calls(shared, io, peer, socket))).await;
+    waking_workers(pin!(serve_calls(shared, io, caller, socket))).await;
     if let Ok(io) = returned.await {
         linger(io).await;
     }
 }
 
-async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, peer: Peer, socket: HttpCaller)
+async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, caller: Arc<Caller>, socket: HttpCaller)
 where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -77,15 +82,17 @@ where
         sent_bytes: sent.load(Relaxed),
         ..Traffic::default()
     };
-    let (connection, _presence) = ConnectionContext::new(shared, peer, socket, meter).await;
+    let (connection, _presence) = ConnectionContext::new(shared, caller, socket, meter).await;
     let called = Arc::clone(&connection);
     let (activity, mut active) = watch::channel(Activity::default());
     let (latest, mut calls) = watch::channel(Weak::new());
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (connection, activity) = (Arc::clone(&called), activity.clone());
-        let (call, refusal) = InFlight::begin(&connection, request.uri().path());
+        let method = connection.router.resolve(request.uri().path());
+        let (call, admitted) =
+            InFlight::begin(&connection, method, connection.caller.is_critical(method));
         latest.send_replace(Arc::downgrade(&call));
-        async move { Ok::<_, Infallible>(answer(&connection, activity, call, refusal, request).await) }
+        async move { Ok::<_, Infallible>(answer(&connection, activity, call, admitted, request).await) }
     });
     let mut builder = http1::Builder::new();
     builder
@@ -96,7 +103,7 @@ where
         .max_buf_size(8 * shared.router.size_limits().metadata_bytes());
     let mut http1 = pin!(builder.serve_connection(TokioIo::new(io), service));
     let mut shutdown = connection.shutdown(Duration::ZERO);
-    let mut demoted = pin!(connection.demoted());
+    let mut demoted = pin!(connection.caller.demoted());
     let mut is_demoted = false;
     let (mut drains, mut cut) = (false, None);
     let mut idle = active.clone();
@@ -211,12 +218,12 @@ async fn answer(
     connection: &ConnectionContext,
     activity: watch::Sender<Activity>,
     call: Arc<InFlight>,
-    mut refusal: Option<Status>,
-    mut request: http::Request<Incoming>,
+    mut admitted: Admitted,
+    request: http::Request<Incoming>,
 ) -> http::Response<Answer> {
     activity.send_replace(Activity::Answering(None));
     if connection.is_aborted() {
-        refusal = Some(connection.abort_status().with_not_accepted());
+        admitted.refusal = Some(connection.abort_status().with_not_accepted());
     }
     let mut response = if is_grpc(request.headers().get(CONTENT_TYPE)) {
         // HTTP/1.1 responses have no trailers for the gRPC status.
@@ -224,8 +231,8 @@ async fn answer(
         *response.status_mut() = StatusCode::HTTP_VERSION_NOT_SUPPORTED;
         response
     } else {
-        let answered = call.watch(&mut request);
-        let mut answer = pin!(connection.answer(refusal, request).inspect(|_| answered()));
+        let answered = call.watch(&mut admitted);
+        let mut answer = pin!(connection.answer(admitted, request).inspect(|_| answered()));
         let mut abort = pin!(connection.aborted());
         poll_fn(|cx| match answer.as_mut().poll(cx) {
             Poll::Ready(response) => Poll::Ready(response),

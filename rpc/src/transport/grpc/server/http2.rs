@@ -1,5 +1,6 @@
 //! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `respond` runs the calls.
 
+use crate::dispatch::Terminal as _;
 use std::{
     collections::{HashMap, VecDeque},
     future::poll_fn,
@@ -32,9 +33,9 @@ use super::{
     state::ServerState,
     woken::observed,
 };
-use crate::{call::HttpCaller, dispatch::Dispatch, status::OneLine};
+use crate::oneway::{Sequencer, SlotGuard};
 use crate::{
-    call::Peer,
+    admission::Caller,
     transport::grpc::{
         http2::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
@@ -46,7 +47,10 @@ use crate::{
     },
 };
 use crate::{
-    call::{InLine, Line},
+    call::{HttpCaller, catch},
+    status::OneLine,
+};
+use crate::{
     platform,
     server::{MAX_BATCH_TIME, Order, Schedule},
 };
@@ -61,16 +65,17 @@ use crate::{
 pub(crate) async fn serve<I>(
     shared: &Arc<ServerState>,
     io: I,
-    peer: Peer,
+    caller: Arc<Caller>,
     (socket, tcp): (HttpCaller, Option<Tcp>),
 ) -> io::Result<()>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
-    let (receive_buffer, drains) = (Arc::<ReceiveBuffer>::default(), Arc::default());
+    let receive_buffer = Arc::new(ReceiveBuffer::of_server(caller.memory()));
+    let drains = Arc::default();
     let buffer = Arc::clone(&receive_buffer);
     let (connection, presence) =
-        ConnectionContext::new(shared, peer, socket, move || buffer.traffic().measured()).await;
+        ConnectionContext::new(shared, caller, socket, move || buffer.traffic().measured()).await;
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
     let h2 = Box::pin(shake_hands(shared, Gather::new(io, &receive_buffer))).await?;
@@ -128,7 +133,7 @@ where
     }
     let mut silence = SilenceMonitor::new(shared.max_silence(), tcp, keep_alive, false);
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
-    let mut demoted = pin!(connection.demoted());
+    let mut demoted = pin!(connection.caller.demoted());
     let mut is_demoted = false;
     let mut cut = None;
     let mut closes_idle = false;
@@ -139,7 +144,7 @@ where
     // once would give each response a write of its own.
     let mut batch = VecDeque::new();
     let mut schedule = Schedule::new(Order::BeforeOneway);
-    let mut lines = HashMap::new();
+    let mut sequencers = HashMap::new();
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -192,7 +197,7 @@ where
         select! {
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
-                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule, &mut lines);
+                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule, &mut sequencers);
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -241,23 +246,23 @@ fn start_batch(
     connection: &Arc<ConnectionContext>,
     shutdown: &mut ConnectionShutdown,
     schedule: &mut Schedule,
-    lines: &mut HashMap<HeaderValue, Line>,
+    sequencers: &mut HashMap<HeaderValue, Sequencer>,
 ) {
-    let (begun, accounts) = (platform::Instant::now(), &connection.accounts);
+    let begun = platform::Instant::now();
     while let Some((mut request, respond)) = batch.pop_front() {
         let router = &connection.router;
         let method = router.resolve(request.uri().path());
-        let may_be_oneway =
-            method.is_none_or(|it| it.oneway) && connection.tonic_service(&request).is_none();
-        let in_line = may_be_oneway
-            .then(|| join_line(lines, &mut request))
+        request.body_mut().is_critical = connection.caller.is_critical(method);
+        let may_be_oneway = method.is_none_or(|it| it.oneway);
+        let guard = may_be_oneway
+            .then(|| join_sequence(sequencers, &mut request))
             .flatten();
         if let Some(until) = shutdown.on_call() {
             request.body_mut().may_stall();
             let connection = Arc::clone(connection);
             platform::spawn(platform::waking_workers(Box::pin(async move {
                 sleep_until(until).await;
-                serve_call(connection, request, respond, false, in_line).await;
+                serve_call(connection, (method, request), respond, false, guard).await;
             })));
         } else {
             // A single request is read as soon as its call begins.
@@ -268,21 +273,20 @@ fn start_batch(
             }
             let path = request.uri().path();
             let is_oneway = method.is_some_and(|it| it.oneway);
-            let turn = schedule.next(is_oneway, || {
-                router.is_inline(path) && connection.tonic_service(&request).is_none()
-            });
+            let turn = schedule.next(is_oneway, || router.is_inline(path));
             // A one-way call would lose its order.
             let wakes_worker = turn.is_some() && !is_oneway;
             let mut call = Box::pin(serve_call(
                 Arc::clone(connection),
-                request,
+                (method, request),
                 respond,
                 wakes_worker,
-                in_line,
+                guard,
             ));
             if let Some(turn) = turn {
                 schedule.start(turn, call);
-            } else if call.as_mut().now_or_never().is_none() {
+            } else if catch("", "call", || call.as_mut().now_or_never().is_none()).unwrap_or(false)
+            {
                 // The task polls the call again and registers its own waker, so an earlier wake-up can be ignored.
                 platform::spawn(call);
             }
@@ -290,7 +294,7 @@ fn start_batch(
         // A large response is written before the next one is created, which can then reuse its memory.
         let is_large = connection.has_large_response.swap(false, Ordering::Relaxed);
         // A call keeps its place until its response is written.
-        let has_room = accounts.calls.has_room() && accounts.calls.used() < accounts.max_calls;
+        let has_room = connection.caller.has_room(false);
         if is_large || !has_room || begun.elapsed() >= MAX_BATCH_TIME {
             break;
         }
@@ -298,19 +302,17 @@ fn start_batch(
     schedule.end_batch();
 }
 
-/// Adds a one-way call to the line that its client names. Behind a proxy, many clients share a connection, and must not wait for each other.
-fn join_line(
-    lines: &mut HashMap<HeaderValue, Line>,
+/// Adds a one-way call to the sequence that its client names. Behind a proxy, many clients share a connection, and must not wait for each other.
+fn join_sequence(
+    sequencers: &mut HashMap<HeaderValue, Sequencer>,
     request: &mut http::Request<RecvBody>,
-) -> Option<InLine> {
+) -> Option<SlotGuard> {
     let name = request.headers_mut().remove(LINE)?;
-    if lines.len() == lines.capacity() {
-        lines.retain(|_, it| !it.is_empty());
-        lines.reserve(lines.len());
+    if sequencers.len() == sequencers.capacity() {
+        sequencers.retain(|_, it| !it.is_empty());
+        sequencers.reserve(sequencers.len());
     }
-    let in_line = lines.entry(name).or_default().join();
-    request.extensions_mut().insert(Arc::clone(&in_line.0));
-    Some(in_line)
+    Some(sequencers.entry(name).or_default().join())
 }
 
 /// Logs the error of a connection, as a warning if the client exceeded a limit.

@@ -7,7 +7,7 @@ use std::{
     mem,
     pin::Pin,
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -18,15 +18,12 @@ use http_body::{Body as HttpBody, Frame};
 use tokio::time::sleep;
 
 use super::{
-    call::{deadline, is_critical},
-    connection::{ConnectionContext, ResponseBody},
-    unsent::Unsent,
+    call::Admitted, connection::ConnectionContext, protocols::ResponseBody, unsent::Unsent,
 };
 use crate::{
-    admission::{Charge, Exceeded, Full, Rank},
-    call::{Method, Subscribed},
-    dispatch::Dispatch as _,
-    peers::Listed,
+    admission::{CallPermit, Exceeded},
+    call::Subscribed,
+    method::MethodDescriptor,
     status::{Result, Status},
     transport::grpc::config::UNREAD_TIME,
 };
@@ -38,81 +35,55 @@ pub(super) const UNWATCHED_BYTES: usize = 16 * 1024;
 pub(crate) struct InFlight {
     connection: Arc<ConnectionContext>,
     /// `None` if the call was refused.
-    place: Option<Rank>,
+    _permit: Option<CallPermit>,
     is_subscription: AtomicBool,
     unsent: Unsent,
-    /// Shows a call of a tonic service to inspection. The router shows all others.
-    listed: OnceLock<Listed>,
 }
 
 impl InFlight {
-    /// Begins a call. Returns the status `RESOURCE_EXHAUSTED` too if the server or the client has as many calls in flight as permitted.
+    /// Begins a call, which is refused if the server or the client has no room for it.
     ///
     /// Calls that arrive during a drain are served, because their clients could not know about it.
     pub(crate) fn begin(
         connection: &Arc<ConnectionContext>,
-        path: &str,
-    ) -> (Arc<Self>, Option<Status>) {
+        method: Option<&'static MethodDescriptor>,
+        is_critical: bool,
+    ) -> (Arc<Self>, Admitted) {
         connection.calls.fetch_add(1, Relaxed);
-        let ended = connection.session.check_alive().err();
-        let (place, refusal) = match connection.accounts.admit(
-            |it| it.take(1).is_ok(),
-            || may_use_reserve(connection, path),
-        ) {
-            admitted if ended.is_some() => {
-                admitted
-                    .into_iter()
-                    .for_each(|place| connection.accounts.of(place).give_back(1));
-                (None, connection.refusal.clone().or(ended))
-            }
-            // Another connection of the client has taken its last place at the same time.
-            Ok(place) if connection.accounts.in_flight() > connection.accounts.max_calls => {
-                connection.accounts.of(place).give_back(1);
-                (None, Some(refusal_of_certificate(connection)))
-            }
-            Ok(place) => (Some(place), None),
-            Err(Full::Peer) => (None, Some(refusal_of_certificate(connection))),
-            Err(_) => (
-                None,
-                Some(refusal(connection, connection.accounts.calls.limit())),
-            ),
-        };
-        if let (Some(status), None) = (&refusal, &connection.refusal) {
-            connection
-                .session
-                .activity()
-                .inspect(|it| it.refused(status.message()));
-        }
+        let ConnectionContext {
+            caller, session, ..
+        } = &**connection;
+        let mut permit = None;
+        let memory = session.check_alive().and_then(|()| {
+            let place = caller.admit_call(is_critical)?;
+            let memory = caller.charge_call(is_critical, 0)?;
+            permit = Some(place);
+            Ok(memory)
+        });
+        let memory = memory.map_err(|status| {
+            connection.refusal.clone().unwrap_or_else(|| {
+                if let Some(activity) = session.activity() {
+                    activity.refused(status.message());
+                }
+                status
+            })
+        });
         let call = Self {
-            listed: OnceLock::new(),
             connection: Arc::clone(connection),
-            place,
+            _permit: permit,
             unsent: Unsent::default(),
             is_subscription: AtomicBool::new(false),
         };
-        (Arc::new(call), refusal)
+        (Arc::new(call), Admitted::new(method, memory.map(Some)))
     }
 
     /// Finds out whether the response ends at the shutdown. Call the function when the handler has answered.
-    pub(super) fn watch<'a, B>(
-        &'a self,
-        request: &mut http::Request<B>,
-    ) -> impl FnOnce() + use<'a, B> {
-        if let Some(activity) = self.connection.session.activity()
-            && self.connection.tonic_service(request).is_some()
-        {
-            let method = Method::Path(request.uri().path().into());
-            let deadline = deadline(request.headers(), &method).ok().flatten();
-            self.listed
-                .get_or_init(|| activity.begin(method, deadline, false));
-        }
-        let method = self.connection.router.resolve(request.uri().path());
-        let subscribed = method.filter(|it| it.shape.server_streams()).map(|_| {
-            request
-                .extensions_mut()
-                .get_or_insert_default::<Subscribed>()
-                .clone()
-        });
+    pub(super) fn watch<'a>(&'a self, admitted: &mut Admitted) -> impl FnOnce() + use<'a> {
+        let streams = admitted
+            .method
+            .is_some_and(|method| method.shape.server_streams());
+        let subscribed = streams.then(Subscribed::default);
+        admitted.subscribed.clone_from(&subscribed);
         move || {
             if subscribed.is_some_and(|it| it.0.get().is_some()) {
                 self.is_subscription.store(true, Relaxed);
@@ -134,65 +105,7 @@ impl Drop for InFlight {
             self.connection.subscriptions.fetch_sub(1, Relaxed);
         }
         self.connection.calls.fetch_sub(1, Relaxed);
-        if let Some(place) = self.place {
-            self.connection.accounts.of(place).give_back(1);
-        }
     }
-}
-
-/// Returns whether the server declares the method as critical, and the client may call it.
-#[cold]
-fn may_use_reserve(connection: &ConnectionContext, path: &str) -> bool {
-    let router = &connection.shared.router;
-    is_critical(router.resolve(path)) && router.permits(&connection.peer, path)
-}
-
-#[cold]
-fn refusal(connection: &ConnectionContext, limit: usize) -> Status {
-    let ConnectionContext {
-        shared,
-        peer,
-        accounts,
-        ..
-    } = connection;
-    if let Some(left_out) = shared.refused_calls.permit() {
-        tracing::warn!(
-            %peer, standing = ?accounts.standing, limit, left_out,
-            "refused a call: no place is left for its client among the calls that GrpcConfig::max_calls allows"
-        );
-    }
-    let message = if accounts.standing.is_none() {
-        format!(
-            "{limit} calls are in flight on this server, as many as GrpcConfig::max_calls allows: wait for some to end"
-        )
-    } else {
-        format!(
-            "no place is left for this client among the {limit} calls that GrpcConfig::max_calls allows on this server: wait for some to end"
-        )
-    };
-    Status::resource_exhausted(message).with_not_accepted()
-}
-
-#[cold]
-fn refusal_of_certificate(connection: &ConnectionContext) -> Status {
-    let ConnectionContext {
-        shared,
-        peer,
-        accounts,
-        ..
-    } = connection;
-    let limit = accounts.max_calls;
-    if let Some(left_out) = shared.refused_calls.permit() {
-        tracing::warn!(
-            %peer, limit, left_out,
-            "refused a call: its certificate has half of the calls in flight that GrpcConfig::max_calls allows"
-        );
-    }
-    Status::resource_exhausted(format!(
-        "{limit} calls of this certificate are in flight, half of what GrpcConfig::max_calls allows: a single certificate may hold all calls \
-         only up to MAX_CALLS_OF_ONE_CERTIFICATE"
-    ))
-    .with_not_accepted()
 }
 
 /// A part of a response. It counts as unsent until it was written to the socket or dropped.
@@ -299,8 +212,10 @@ impl HttpBody for Recorded {
 /// Dropping the future returns the charge.
 pub(crate) async fn unread_over_limit(call: Weak<InFlight>) -> usize {
     let mut watched = call.upgrade().map(|call| {
-        let account = Arc::clone(&call.connection.accounts.unread_bytes);
-        (Charge::new(account), call.unsent.sent_bytes())
+        (
+            call.connection.caller.hold_unread(),
+            call.unsent.sent_bytes(),
+        )
     });
     while let Some((charge, sent_bytes)) = &mut watched {
         sleep(UNREAD_TIME).await;

@@ -5,6 +5,7 @@ mod caller;
 #[cfg(feature = "grpc-connect")]
 mod connect;
 mod connection;
+mod foreign;
 mod grpc_server;
 mod handshake;
 #[cfg(feature = "grpc-web")]
@@ -13,6 +14,7 @@ mod http2;
 mod in_flight;
 mod listener;
 mod mounted;
+mod protocols;
 mod refusal;
 mod respond;
 mod shutdown;
@@ -28,11 +30,11 @@ mod woken;
 #[cfg(unix)]
 pub(super) use self::listener::BACKLOG;
 pub(crate) use self::listener::bind;
+pub(super) use self::tonic_service::{TonicService, answer_by_tonic};
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;
 #[cfg(feature = "fuzzing")]
 pub(super) use self::{call::MessageOptions, http2::serve as serve_http2, state::ServerState};
-pub(super) use self::{connection::answer_by_tonic, state::TonicService};
 pub use self::{
     grpc_server::{GrpcHandle, GrpcServer},
     listener::Listener,

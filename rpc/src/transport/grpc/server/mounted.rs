@@ -11,9 +11,7 @@ use http::{Method, StatusCode, header::ACCEPT};
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
-use super::{
-    caller::of_extensions, connection::ConnectionContext, state::ServerState, tower::peer,
-};
+use super::{foreign::Received, protocols::Protocols, state::ServerState};
 use crate::dispatch::BoxFuture;
 
 /// The tower service that [`GrpcServer::into_service`](super::GrpcServer::into_service) returns.
@@ -41,19 +39,28 @@ fn answer(
     shared: &Arc<ServerState>,
     request: http::Request<Body>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
-    let context = ConnectionContext::of_request(
-        shared,
-        peer(request.extensions()),
-        of_extensions(request.extensions()),
+    let shared = Arc::clone(shared);
+    let Received {
+        peer,
+        callers,
+        admitted,
+    } = Received::new(
+        &*shared.router,
+        Some(&shared.router),
+        &shared.options,
+        &request,
     );
-    let refusal = shared
-        .router
-        .peers
-        .as_ref()
-        .and_then(|it| it.revocation(&context.peer));
     let is_page = matches!(*request.method(), Method::GET | Method::HEAD);
     Box::pin(async move {
-        let mut response = context.answer(refusal, request).await;
+        let protocols = Protocols {
+            shared: &shared,
+            router: &shared.router,
+            peer: &peer,
+            callers: &callers,
+        };
+        let mut response = protocols
+            .answer(admitted, request, std::future::pending)
+            .await;
         // As the fallback of an application, the server receives the requests for its missing pages.
         if is_page
             && response.status() == StatusCode::UNSUPPORTED_MEDIA_TYPE

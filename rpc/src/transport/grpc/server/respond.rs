@@ -15,8 +15,9 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::{
     call::refused,
-    connection::{ConnectionContext, ResponseBody, response_not_read},
+    connection::{ConnectionContext, response_not_read},
     in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    protocols::ResponseBody,
     woken::wakes_connection,
 };
 
@@ -25,18 +26,19 @@ use crate::transport::grpc::{
     protocol::headers::find,
     socket::LINGER,
 };
-use crate::{call::InLine, platform::wake_worker};
+use crate::{method::MethodDescriptor, oneway::SlotGuard, platform::wake_worker};
 
 /// Admits a call of any kind, and returns the future that runs it.
 pub(super) fn serve_call(
     connection: Arc<ConnectionContext>,
-    mut request: http::Request<RecvBody>,
+    (method, mut request): (Option<&'static MethodDescriptor>, http::Request<RecvBody>),
     mut respond: SendResponse<Chunk>,
     wakes_worker: bool,
-    in_line: Option<InLine>,
+    guard: Option<SlotGuard>,
 ) -> impl Future<Output = ()> {
     // The place is held until the response was sent.
-    let (call, refusal) = InFlight::begin(&connection, request.uri().path());
+    let (call, mut admitted) = InFlight::begin(&connection, method, request.body().is_critical);
+    admitted.slot = guard.as_ref().map(|SlotGuard(slot)| Arc::clone(slot));
     async move {
         if connection.is_aborted() {
             // The call was not started, so the client may retry it on another connection.
@@ -46,24 +48,24 @@ pub(super) fn serve_call(
         if find(request.headers(), &CONTENT_TYPE).is_none() {
             Box::pin(skip(request.body_mut())).await;
         }
-        let answered = call.watch(&mut request);
+        let answered = call.watch(&mut admitted);
         // Boxed, so that a stream that lasts long does not keep the memory of this future.
         let (answer, has_woken) =
-            wakes_connection(|| Box::pin(connection.answer(refusal, request)));
+            wakes_connection(|| Box::pin(connection.answer(admitted, request)));
         let answer = answer.inspect(|_| answered());
         if wakes_worker && has_woken {
             wake_worker().await;
         }
-        let answer = match &in_line {
-            Some(InLine(ticket)) => {
-                Box::pin(async move { ticket.in_order(pin!(answer)).await }).left_future()
+        let answer = match &guard {
+            Some(SlotGuard(slot)) => {
+                Box::pin(async move { slot.in_order(pin!(answer)).await }).left_future()
             }
             None => answer.right_future(),
         };
         let mut sending = unless_ended(&connection, &mut respond, &call, answer)
             .await
             .and_then(|response| send_head(&mut respond, response, &call));
-        drop(in_line);
+        drop(guard);
         if let Some((pump, deadline)) = &mut sending {
             send(&connection, pump, *deadline, &call).await;
         }

@@ -77,9 +77,9 @@ pub(crate) struct ConnectionShutdown {
     ends: FuturesUnordered<BoxFuture<'static, Instant>>,
     server_ends: bool,
     grace: Option<Duration>,
-    /// Time at which the shutdown of the connection starts. `patience` is the maximum time that it then waits for another call.
+    /// Time at which the shutdown of the connection starts. `max_wait` is the maximum time that it then waits for another call.
     drain_at: Option<Instant>,
-    patience: Duration,
+    max_wait: Duration,
     /// Arrival time of the call that the drain has waited for.
     next_call: Option<Instant>,
     abort_at: Option<Instant>,
@@ -89,11 +89,11 @@ pub(crate) struct ConnectionShutdown {
 
 impl ConnectionShutdown {
     /// Creates the shutdown sequence of a connection that opens now. Before it drains, the connection waits for another call for at most
-    /// `patience`.
+    /// `max_wait`.
     pub(crate) fn new(
         mut server: watch::Receiver<Option<Instant>>,
         max_age: MaxAge,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Self {
         Self {
             ends: FuturesUnordered::from_iter([Box::pin(
@@ -102,7 +102,7 @@ impl ConnectionShutdown {
             server_ends: false,
             grace: max_age.grace,
             drain_at: max_age.of_new(Instant::now()),
-            patience,
+            max_wait,
             next_call: None,
             abort_at: None,
             done: None,
@@ -187,7 +187,7 @@ impl ConnectionShutdown {
                 let at = self.drain_at?;
                 let at = match self.next_call {
                     Some(called) => called + GATHER,
-                    None => at.checked_add(self.patience).unwrap_or(at),
+                    None => at.checked_add(self.max_wait).unwrap_or(at),
                 };
                 let at = self.abort_at.map_or(at, |abort_at| at.min(abort_at));
                 Some((Step::Drain, at))

@@ -1,6 +1,7 @@
-//! Calls tonic services that are served beside the router. It enforces the deadlines of their calls and catches panics.
+//! Calls tonic services that were added to a router. It enforces the deadlines of their calls and catches panics.
 
 use std::{
+    convert::Infallible,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     task::{Context, Poll, ready},
@@ -13,19 +14,64 @@ use http_body::{Body as HttpBody, Frame};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tonic::body::Body as TonicBody;
 
-use super::{call::deadline, state::TonicService};
+use super::call::{deadline, refused};
 use crate::{
-    call::Method,
+    call::{Contained, Method},
+    dispatch::BoxFuture,
     server::panicked,
     status::{Result, Status},
     transport::grpc::protocol::{headers::NOT_ACCEPTED, status},
 };
 
+/// A tonic service of any type.
+pub(crate) trait TonicService: Send + Sync {
+    fn call(
+        &self,
+        request: http::Request<TonicBody>,
+    ) -> BoxFuture<'static, http::Response<TonicBody>>;
+}
+
+impl<S> TonicService for S
+where
+    S: tower_service::Service<
+            http::Request<TonicBody>,
+            Response = http::Response<TonicBody>,
+            Error = Infallible,
+        > + Clone
+        + Send
+        + Sync
+        + 'static,
+    S::Future: Send,
+{
+    fn call(
+        &self,
+        request: http::Request<TonicBody>,
+    ) -> BoxFuture<'static, http::Response<TonicBody>> {
+        let mut service = self.clone();
+        Box::pin(async move {
+            let Ok(()) = std::future::poll_fn(|cx| service.poll_ready(cx)).await;
+            let Ok(response) = tower_service::Service::call(&mut service, request).await;
+            response
+        })
+    }
+}
+
+/// Runs a service of tonic within the deadline of the request. A panic ends only this call.
+pub(crate) async fn answer_by_tonic(
+    service: &dyn TonicService,
+    request: http::Request<TonicBody>,
+) -> http::Response<TonicBody> {
+    match call(service, request).await {
+        Ok(response) => response.map(TonicBody::new),
+        Err(status) => refused(&status).map(TonicBody::new),
+    }
+}
+
 /// Forwards a call to a tonic service.
 ///
 /// # Errors
 /// Returns a status if the path does not name a method, if the timeout is malformed or has expired, or if the service panics.
-pub(crate) async fn call(
+async fn call(
     service: &dyn TonicService,
     request: http::Request<TonicBody>,
 ) -> Result<http::Response<TonicServiceBody>> {
@@ -37,7 +83,10 @@ pub(crate) async fn call(
         );
     }
     let deadline = deadline(request.headers(), &method)?;
-    let answering = AssertUnwindSafe(service.call(request)).catch_unwind();
+    let answering = {
+        let mut call = Contained::new(service.call(request));
+        AssertUnwindSafe(std::future::poll_fn(move |cx| call.as_mut().poll(cx))).catch_unwind()
+    };
     let answered = match deadline {
         Some(deadline) => timeout_at(deadline, answering)
             .await
@@ -48,25 +97,21 @@ pub(crate) async fn call(
     // The service has run. It may have returned the status of a call of its own, with the trailers.
     response.headers_mut().remove(NOT_ACCEPTED);
     Ok(response.map(|body| TonicServiceBody {
-        body: Some(body),
+        body: Some(Contained::new(body)),
         deadline,
         late: None,
     }))
 }
 
 /// Body of a tonic service's response.
-pub(crate) struct TonicServiceBody {
+struct TonicServiceBody {
     /// `None` after the body was ended with a status.
-    body: Option<TonicBody>,
+    body: Option<Contained<TonicBody>>,
     deadline: Option<Instant>,
     late: Option<Pin<Box<Sleep>>>,
 }
 
 impl TonicServiceBody {
-    pub(crate) const fn deadline(&self) -> Option<Instant> {
-        self.deadline
-    }
-
     fn poll_late(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(deadline) = self.deadline else {
             return Poll::Pending;
@@ -122,7 +167,7 @@ impl HttpBody for TonicServiceBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(HttpBody::is_end_stream)
+        self.body.as_ref().is_none_or(|body| body.is_end_stream())
     }
 }
 

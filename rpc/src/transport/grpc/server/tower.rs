@@ -11,23 +11,23 @@ use std::{
 
 use bytes::Bytes;
 use http_body::Body as HttpBody;
-use tonic::{body::Body as TonicBody, server::NamedService, transport::server::TcpConnectInfo};
+use tonic::{body::Body as TonicBody, server::NamedService};
 
-use super::call::{MessageOptions, answer};
-use super::caller::{self, Callers};
-use crate::call::Extensions;
+use super::{
+    call::{MessageOptions, answer},
+    foreign::Received,
+};
 use crate::{
-    call::Peer,
     dispatch::{BoxFuture, Dispatch},
     server::{Checked, Router, Server, Service},
-    status::Status,
     transport::grpc::protocol::encoding::Encoding,
 };
 
 /// Serves any [`Dispatch`] as a tower service, for tonic's own `Server` or another HTTP/2 server. Prefer [`serve`](crate::serve), or
 /// [`GrpcServer::into_service`](crate::transport::grpc::GrpcServer::into_service) in an axum application.
 ///
-/// Generated servers implement the tower service themselves, with the default options.
+/// Generated servers implement the tower service themselves, with the default options. The requests of a router count towards
+/// [its total of memory](Router::max_inbound_bytes). All other services of the process share one total of the default size.
 ///
 /// Tonic's server has its own limits for concurrent streams and header sizes. Its timer may end a call at its deadline with `CANCELLED`,
 /// before this crate ends the call with `DEADLINE_EXCEEDED`. It also does not poll a response that the client does not read, so such a call
@@ -62,7 +62,7 @@ impl<D: Dispatch + Clone> GrpcService<D> {
     }
 
     /// Sets the maximum size of requests. The limit of a method applies if it is lower. By default, the
-    /// [limits](Dispatch::size_limits) of the dispatch apply. A higher value also applies to responses.
+    /// [limits](crate::Terminal::size_limits) of the dispatch apply. A higher value also applies to responses.
     #[must_use]
     pub fn max_message_bytes(mut self, max: usize) -> Self {
         Arc::make_mut(&mut self.options).set_max_message_bytes(max);
@@ -122,11 +122,9 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let router = (&self.dispatch as &dyn Any).downcast_ref::<Router>();
-        let refusal =
-            router.and_then(|it| it.peers.as_ref()?.revocation(&peer(request.extensions())));
         serve(
             Checked(self.dispatch.clone()),
-            refusal,
+            router,
             Arc::clone(&self.options),
             request,
         )
@@ -137,7 +135,7 @@ static DEFAULT_OPTIONS: LazyLock<Arc<MessageOptions>> = LazyLock::new(Arc::defau
 
 fn serve<D, B>(
     dispatch: D,
-    refusal: Option<Status>,
+    router: Option<&Router>,
     options: Arc<MessageOptions>,
     request: http::Request<B>,
 ) -> BoxFuture<'static, Result<http::Response<TonicBody>, Infallible>>
@@ -146,32 +144,14 @@ where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    let peer = peer(request.extensions());
-    let callers = Callers::new(
-        caller::of_extensions(request.extensions()),
-        Extensions::new(),
-    );
+    let Received {
+        peer,
+        callers,
+        admitted,
+    } = Received::new(dispatch.terminal(), router, &options, &request);
     let request = request.map(TonicBody::new);
     Box::pin(async move {
-        let response = answer(&dispatch, &options, None, peer, &callers, refusal, request).await;
+        let response = answer(&dispatch, &options, peer, &callers, admitted, request).await;
         Ok(response.map(TonicBody::new))
     })
-}
-
-/// Returns the peer from the request extensions that tonic's server sets.
-pub(super) fn peer(extensions: &http::Extensions) -> Peer {
-    if let Some(peer) = extensions.get::<Peer>() {
-        return peer.clone();
-    }
-    #[cfg(feature = "grpc-tls")]
-    if let Some(tls) = extensions.get::<tonic::transport::server::TlsConnectInfo<TcpConnectInfo>>()
-        && let Some(peer) =
-            crate::transport::grpc::tls::peer(tls.peer_certs().as_deref().map(Vec::as_slice))
-    {
-        return peer;
-    }
-    extensions
-        .get::<TcpConnectInfo>()
-        .and_then(TcpConnectInfo::remote_addr)
-        .map_or(Peer::Unknown, Peer::Address)
 }

@@ -19,7 +19,7 @@ use tokio::{
 use super::{byte_stream::ByteStream, forward_write::forward_write};
 use crate::{
     text::warn,
-    transport::grpc::http2::{FrameScanner, PREFACE},
+    transport::grpc::http2::{CONTINUATION, DATA, FrameScanner, HEADER_BYTES, HEADERS, PREFACE},
 };
 
 pub(crate) struct GivenStream<I = ByteStream> {
@@ -58,7 +58,7 @@ impl GivenStream {
         let mut has_warned = false;
         loop {
             let (all, starts) = (&self.unread, 0..self.unread.len());
-            let found = starts.clone().rfind(|at| all[*at..].starts_with(PREFACE));
+            let found = newest_preface(all);
             let skipped = found.unwrap_or_else(|| {
                 starts
                     .take_while(|at| !PREFACE.starts_with(&all[*at..]))
@@ -84,6 +84,33 @@ impl GivenStream {
         (self.back, self.frames) = (Some(back), None);
         (Box::new(self), returned)
     }
+}
+
+/// Returns the start of the last connection in `bytes`. Headers and messages may quote a preface, so their frames are not searched.
+fn newest_preface(bytes: &[u8]) -> Option<usize> {
+    let (mut newest, mut at) = (None, 0);
+    while at < bytes.len() {
+        at += match bytes[at..] {
+            _ if bytes[at..].starts_with(PREFACE) => {
+                newest = Some(at);
+                PREFACE.len()
+            }
+            [high @ (0 | 1), middle, low, kind, ..] if newest.is_some() => {
+                let frame_bytes =
+                    HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+                let has_text = matches!(kind, DATA | HEADERS | CONTINUATION);
+                let frame = &bytes[at..bytes.len().min(at + frame_bytes + PREFACE.len() - 1)];
+                // A client can have died within a frame.
+                let next = frame
+                    .windows(PREFACE.len())
+                    .position(|window| window == PREFACE);
+                next.filter(|next| !has_text || *next < HEADER_BYTES)
+                    .unwrap_or(frame_bytes)
+            }
+            _ => 1,
+        };
+    }
+    newest
 }
 
 impl AsyncRead for GivenStream {
@@ -128,3 +155,43 @@ const MAX_SHOWN_BYTES: usize = 80;
 
 /// Size of the input buffer of a terminal on Linux.
 const READ_BYTES: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, 1], payload].concat()
+    }
+
+    #[test]
+    fn a_quoted_preface_begins_no_connection() {
+        for kind in [DATA, HEADERS, CONTINUATION] {
+            let first = [
+                b"login: ",
+                PREFACE,
+                &frame(4, &[]),
+                &frame(kind, &[b"<", PREFACE, b">"].concat()),
+            ]
+            .concat();
+            for end in 7 + PREFACE.len()..=first.len() {
+                assert_eq!(newest_preface(&first[..end]), Some(7));
+            }
+            assert_eq!(
+                newest_preface(&[&first, PREFACE].concat()),
+                Some(first.len())
+            );
+        }
+    }
+
+    #[test]
+    fn a_preface_follows_a_client_that_has_died_within_its_settings() {
+        let first = [PREFACE, &frame(4, &[0; 12])].concat();
+        for end in PREFACE.len()..=first.len() {
+            assert_eq!(
+                newest_preface(&[&first[..end], PREFACE].concat()),
+                Some(end)
+            );
+        }
+    }
+}

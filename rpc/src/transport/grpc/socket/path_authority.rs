@@ -15,25 +15,35 @@
 //!   4.1](https://www.rfc-editor.org/rfc/rfc7541#section-4.1)). It therefore contains the same entries on both sides, and an entry that a
 //!   later request refers to already has the replaced value.
 //!
+//! Older releases of grpc-go send an empty authority if they know no host, which is invalid too. On a local socket, it becomes `localhost`.
+//! That lengthens the frame, so a frame with headers is passed on only when it is complete. A field that enters the dynamic table stays
+//! empty; encoders have no reason to write one, since the static table has the empty authority.
+//!
 //! The rewriter does not recognize a literal whose name comes from the dynamic table. Encoders do not use this form, since `:authority` is
 //! in the static table.
 
 use std::{
     io, mem,
+    ops::Range,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
+use bytes::BytesMut;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::forward_write::forward_write;
-use crate::transport::grpc::http2::{CONTINUATION, FrameScanner, HEADERS, Piece};
+use crate::transport::grpc::config::MAX_FRAME_BYTES;
+use crate::transport::grpc::http2::{CONTINUATION, FrameScanner, HEADER_BYTES, HEADERS, Piece};
 
 /// Flags of HEADERS frames.
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
 const AUTHORITY: &[u8] = b":authority";
+
+/// The authority `localhost`, as a field that does not enter the dynamic table.
+const LOCALHOST: &[u8] = b"\x01\x09localhost";
 
 /// Index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: u8 = 1;
@@ -50,6 +60,8 @@ pub(crate) struct PathAuthority<I> {
     io: I,
     /// `None` once the first request has shown that the client sends a valid authority.
     rewriter: Option<Rewriter>,
+    /// Bytes that were read and rewritten, but not passed on.
+    held: BytesMut,
 }
 
 impl<I> PathAuthority<I> {
@@ -59,7 +71,11 @@ impl<I> PathAuthority<I> {
             is_remote: !is_local,
             ..Rewriter::default()
         });
-        Self { io, rewriter }
+        Self {
+            io,
+            rewriter,
+            held: BytesMut::new(),
+        }
     }
 }
 
@@ -69,14 +85,32 @@ impl<I: AsyncRead + Unpin> AsyncRead for PathAuthority<I> {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let Self {
+            io,
+            rewriter: state,
+            held,
+        } = &mut *self;
+        let Some(rewriter) = state else {
+            return Pin::new(io).poll_read(cx, out);
+        };
         let before = out.filled().len();
-        let polled = Pin::new(&mut self.io).poll_read(cx, out);
-        if let Some(rewriter) = &mut self.rewriter {
-            rewriter.rewrite(&mut out.filled_mut()[before..]);
+        while held.len() <= rewriter.incomplete_bytes() {
+            ready!(Pin::new(&mut *io).poll_read(cx, out))?;
+            let read = &mut out.filled_mut()[before..];
+            rewriter.rewrite(read);
+            if read.is_empty()
+                || held.is_empty() && rewriter.incomplete_bytes() == 0 && rewriter.empty.is_empty()
+            {
+                state.take_if(|it| it.is_remote && it.requests > 1 && !it.has_list);
+                return Poll::Ready(Ok(()));
+            }
+            held.extend_from_slice(read);
+            out.set_filled(before);
+            rewriter.fill_in_authorities(held);
         }
-        self.rewriter
-            .take_if(|it| it.is_remote && it.requests > 1 && !it.has_list);
-        polled
+        let complete = held.len() - rewriter.incomplete_bytes();
+        out.put_slice(&held.split_to(complete.min(out.remaining())));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -102,6 +136,16 @@ struct Rewriter {
     /// Whether the current byte follows a comma in an authority, and whether any byte has.
     is_in_list: bool,
     has_list: bool,
+    /// Number of bytes so far, and the positions among them of the current frame with headers and of its current field.
+    position: usize,
+    frame: Option<usize>,
+    field: usize,
+    /// Whether the current field enters the dynamic table.
+    is_indexed: bool,
+    /// Bytes of an incomplete header of a frame.
+    header_bytes: usize,
+    /// The frames with an empty authority, and the bytes of that field.
+    empty: Vec<(usize, Range<usize>)>,
 }
 
 impl Rewriter {
@@ -109,6 +153,11 @@ impl Rewriter {
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() {
             let (piece, len) = self.scanner.advance(bytes);
+            // Nine bytes of the preface count as `Other` too.
+            self.header_bytes = match piece {
+                Piece::Other => (self.header_bytes + len) % HEADER_BYTES,
+                _ => 0,
+            };
             match piece {
                 Piece::Header {
                     kind: kind @ (HEADERS | CONTINUATION),
@@ -118,6 +167,8 @@ impl Rewriter {
                 } => {
                     let has = |flag| kind == HEADERS && flags & flag != 0;
                     self.remaining = payload_bytes;
+                    self.frame = (payload_bytes <= MAX_FRAME_BYTES as usize)
+                        .then(|| (self.position + len).wrapping_sub(HEADER_BYTES));
                     self.is_padded = has(PADDED);
                     self.priority = if has(PRIORITY) { 5 } else { 0 };
                     if kind == HEADERS {
@@ -128,12 +179,66 @@ impl Rewriter {
                 Piece::Payload => self.rewrite_payload(&mut bytes[..len]),
                 Piece::Header { .. } | Piece::Other => {}
             }
+            self.position = self.position.wrapping_add(len);
+            if self.scanner.is_between_frames() {
+                self.frame = None;
+            }
             bytes = &mut bytes[len..];
         }
     }
 
+    /// Returns the number of bytes at the end that must wait for the rest of their frame.
+    fn incomplete_bytes(&self) -> usize {
+        match self.frame {
+            _ if self.is_remote => 0,
+            Some(start) => self.position.wrapping_sub(start),
+            None => self.header_bytes,
+        }
+    }
+
+    /// Replaces the empty authorities of complete frames. `held` ends at the current position.
+    fn fill_in_authorities(&mut self, held: &mut BytesMut) {
+        let start = self.position.wrapping_sub(held.len());
+        let incomplete = self.empty.pop_if(|(frame, _)| Some(*frame) == self.frame);
+        for (frame, field) in self.empty.drain(..).rev() {
+            let (frame, field_bytes) = (
+                frame.wrapping_sub(start),
+                field.end.wrapping_sub(field.start),
+            );
+            let rest = held.split_off(field.start.wrapping_sub(start));
+            held.extend_from_slice(LOCALHOST);
+            held.extend_from_slice(&rest[field_bytes..]);
+            let length = u32::from_be_bytes([0, held[frame], held[frame + 1], held[frame + 2]])
+                as usize
+                + LOCALHOST.len()
+                - field_bytes;
+            held[frame..frame + 3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+        }
+        self.empty.extend(incomplete);
+    }
+
+    /// Notes a field that ends with `byte`, if it is an empty authority.
+    fn find_empty_authority(&mut self, byte: u8, at: usize) {
+        let is_empty = match self.block {
+            Block::Field => {
+                (self.field, self.is_indexed) = (at, byte >= 0x40);
+                byte == 0x80 | AUTHORITY_INDEX
+            }
+            Block::Length(Text::Value { is_authority: true }) => {
+                byte & 0x7F == 0 && !self.is_indexed
+            }
+            _ => false,
+        };
+        if let Some(frame) = self.frame.filter(|_| is_empty && !self.is_remote)
+// The field must lie within this frame. A request has only one authority.
+&& at.wrapping_sub(self.field) <= at.wrapping_sub(frame) && self.empty.last().is_none_or(|(known, _)| *known != frame)
+        {
+            self.empty.push((frame, self.field..at.wrapping_add(1)));
+        }
+    }
+
     fn rewrite_payload(&mut self, bytes: &mut [u8]) {
-        for byte in bytes {
+        for (offset, byte) in bytes.iter_mut().enumerate() {
             if self.remaining == 0 {
                 return;
             }
@@ -143,6 +248,7 @@ impl Rewriter {
             } else if self.priority > 0 {
                 self.priority -= 1;
             } else {
+                self.find_empty_authority(*byte, self.position.wrapping_add(offset));
                 let is_authority = matches!(
                     self.block,
                     Block::Text {
@@ -356,6 +462,23 @@ mod tests {
     fn authority(name: &[u8], value: &[u8]) -> Vec<u8> {
         let len = u8::try_from(value.len()).unwrap();
         [name, &[len], value].concat()
+    }
+
+    #[tokio::test]
+    async fn an_empty_authority_becomes_localhost_in_any_position_and_any_chunks() {
+        let forms: [&[u8]; 4] = [b"\x81", b"\x01\x00", b"\x11\x80", b"\x00\x0a:authority\x00"];
+        let mut sent = [PREFACE, &frame(4, 0, 0, &[])].concat();
+        for (stream, empty) in [1, 3, 5, 7].into_iter().zip(forms) {
+            sent.extend(frame(HEADERS, 5, stream, &[REQUEST, empty].concat()));
+        }
+        sent.extend(frame(HEADERS, 5, 9, &[forms[0], REQUEST].concat()));
+        for at_once in [1, 2, 7, 20, 33, 4096] {
+            assert_eq!(
+                authorities(&sent, at_once, true).await,
+                ["localhost"; 5],
+                "{at_once}"
+            );
+        }
     }
 
     /// Returns the authorities that `h2` decodes from the five requests on a connection, which delivers at most `at_once` bytes per read.

@@ -10,10 +10,8 @@ use tokio_rustls::rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::{
-    credentials::{self, invalid},
-    error::{Side, refused},
-};
+use super::error::{Side, refused};
+use crate::credentials::{self, invalid};
 use crate::status::{OneLine, Result, Status};
 
 /// Names of the arguments in error messages.

@@ -22,11 +22,11 @@ use super::{
     authorities_file::AuthoritiesFile,
     certificate_files::CertificateFiles,
     certified::{certified, provider, unusable},
-    credentials::{self, invalid},
     error::{Explained, Side, TlsError},
     public_key::PublicKey,
     verifier::{Trust, Verifier},
 };
+use crate::credentials::{self, invalid};
 use crate::{
     call::{Certificate, Peer},
     status::{Result, Status},
@@ -56,10 +56,14 @@ const ALERT_LINGER: Duration = Duration::from_secs(1);
 /// Programs based on gRPC's C core reject peers with Ed25519 keys, both as clients and as servers (observed with grpcio 1.85 for Python).
 /// The authority that issues the certificates may have an Ed25519 key.
 #[derive(Clone)]
-pub struct ServerTls(
-    Arc<ServerConfig>,
-    Option<Arc<AuthoritiesFile<ServerConfig>>>,
-);
+pub struct ServerTls {
+    config: Arc<ServerConfig>,
+    authorities: Option<Arc<AuthoritiesFile<ServerConfig>>>,
+    /// Whether each client is known to need a certificate. A configuration of rustls does not tell.
+    is_mutual: bool,
+    /// Hash of the public key in hexadecimal digits, if it is known.
+    key_name: Option<String>,
+}
 
 impl ServerTls {
     /// Creates the configuration from a certificate chain, which starts with the server's own certificate. Clients need no certificate.
@@ -74,7 +78,10 @@ impl ServerTls {
             .map_err(unusable)?
             .with_no_client_auth()
             .with_cert_resolver(single(Side::Server, certificates, key)?);
-        Ok(Self::from_config(config))
+        Ok(Self {
+            key_name: key_name(certificates),
+            ..Self::from_config(config)
+        })
     }
 
     /// Creates the configuration for mutual TLS. Clients must have a certificate from one of the given authorities. The certificate is
@@ -86,13 +93,28 @@ impl ServerTls {
         Self::verifying(client_authorities, || {
             Ok(single(Side::Server, certificates, key)?)
         })
-        .map(Self::from_config)
+        .map(|config| Self {
+            is_mutual: true,
+            key_name: key_name(certificates),
+            ..Self::from_config(config)
+        })
+    }
+
+    pub(crate) fn key_name(&self) -> Option<&str> {
+        self.key_name.as_deref()
+    }
+
+    pub(crate) const fn is_mutual(&self) -> bool {
+        self.is_mutual
     }
 
     /// Follows the changes of the file whose `content` was passed to [`mutual`](Self::mutual).
     #[cfg(feature = "config")]
     pub(crate) fn following(self, path: PathBuf, content: Vec<u8>) -> Self {
-        Self(self.0, AuthoritiesFile::watch(path, content))
+        Self {
+            authorities: AuthoritiesFile::watch(path, content),
+            ..self
+        }
     }
 
     fn verifying(
@@ -133,21 +155,29 @@ impl ServerTls {
         key: impl Into<PathBuf>,
     ) -> Result<Self> {
         let files = CertificateFiles::open(Side::Server, certificates.into(), key.into())?;
-        Arc::make_mut(&mut self.0).cert_resolver = Arc::new(files);
+        Arc::make_mut(&mut self.config).cert_resolver = Arc::new(files);
         Ok(self)
     }
 
     /// Uses a rustls configuration, for example to check revocation. Its ALPN protocols are replaced.
+    ///
+    /// The server cannot see whether the configuration requires certificates. Beyond loopback, it therefore needs a rule or
+    /// [`Router::allow_everyone`](crate::Router::allow_everyone).
     #[must_use]
     pub fn from_config(mut config: ServerConfig) -> Self {
         config.alpn_protocols = vec![ALPN.to_vec()];
-        Self(Arc::new(config), None)
+        Self {
+            config: Arc::new(config),
+            authorities: None,
+            is_mutual: false,
+            key_name: None,
+        }
     }
 
     /// Accepts HTTP/1.1 in addition to HTTP/2, for browsers.
     #[cfg(feature = "grpc-web")]
     pub(crate) fn with_http1(mut self) -> Self {
-        let config = Arc::make_mut(&mut self.0);
+        let config = Arc::make_mut(&mut self.config);
         config.alpn_protocols = vec![ALPN.to_vec(), b"http/1.1".to_vec()];
         self
     }
@@ -157,15 +187,17 @@ impl ServerTls {
     where
         I: AsyncRead + AsyncWrite + Unpin,
     {
-        let changed = self.1.as_ref().and_then(|file| {
+        let changed = self.authorities.as_ref().and_then(|file| {
             file.changed(|authorities| {
                 let mut config =
-                    Self::verifying(authorities, || Ok(Arc::clone(&self.0.cert_resolver)))?;
-                config.alpn_protocols.clone_from(&self.0.alpn_protocols);
+                    Self::verifying(authorities, || Ok(Arc::clone(&self.config.cert_resolver)))?;
+                config
+                    .alpn_protocols
+                    .clone_from(&self.config.alpn_protocols);
                 Ok(config)
             })
         });
-        let acceptor = TlsAcceptor::from(changed.unwrap_or_else(|| Arc::clone(&self.0)));
+        let acceptor = TlsAcceptor::from(changed.unwrap_or_else(|| Arc::clone(&self.config)));
         let stream = match acceptor.accept(io).into_fallible().await {
             Ok(stream) => stream,
             Err((error, mut io)) => {
@@ -396,6 +428,13 @@ pub(crate) fn peer(certificates: Option<&[CertificateDer<'static>]>) -> Option<P
     Some(Peer::Certificate(
         certificate.with_public_key_sha256(key.sha256()),
     ))
+}
+
+fn key_name(certificates: &[u8]) -> Option<String> {
+    let own = peer(Some(
+        &credentials::certificates("certificates", certificates).ok()?,
+    ))?;
+    Some(data_encoding::HEXLOWER.encode(own.certificate()?.public_key_sha256()?))
 }
 
 fn single(side: Side, certificates: &[u8], key: &[u8]) -> Result<Arc<SingleCertAndKey>> {

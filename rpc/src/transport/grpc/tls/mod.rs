@@ -4,7 +4,6 @@ mod authorities_file;
 mod certificate_files;
 mod certified;
 mod config;
-mod credentials;
 mod error;
 mod key_link;
 mod public_key;

@@ -9,8 +9,9 @@ use tokio_rustls::rustls::{
 };
 use webpki::EndEntityCert;
 
-use super::{credentials::element, key_link::linked_key};
+use super::key_link::linked_key;
 use crate::call::KeyId;
+use crate::credentials::element;
 
 /// Public key of any kind, as the `SubjectPublicKeyInfo` in a certificate.
 #[derive(Debug)]

@@ -172,6 +172,16 @@ pub(crate) fn node_name(index: usize) -> String {
     format!("disk{index}")
 }
 
+/// Returns the two block devices with which a running process changes to another file of a disk's
+/// base image: the new device for that file, and the disk with a reference to it.
+pub(crate) fn with_base(index: usize, disk: &Disk, path: &str, new_name: &str) -> [Value; 2] {
+    let mut reopened = node(index, disk, path);
+    let child = if has_overlay(disk) { "backing" } else { "file" };
+    let mut added = std::mem::replace(&mut reopened[child], new_name.into());
+    (added["node-name"], added["read-only"]) = (new_name.into(), true.into());
+    [added, reopened]
+}
+
 fn name(index: usize) -> String {
     format!("disk{index}.qcow2")
 }

@@ -17,7 +17,7 @@ pub(crate) fn hash(
     path: &Path,
     is_awaited: impl Fn() -> bool,
 ) -> Result<TransferFile> {
-    let (size_bytes, hash) = disk::hash(path, is_awaited)
+    let (size_bytes, hash) = disk::hash(path, |_| is_awaited())
         .map_err(|error| Status::unavailable(format!("{name:?} cannot be read: {error}")))?;
     let hash = Bytes::copy_from_slice(hash.as_bytes());
     Ok(TransferFile {

@@ -90,12 +90,11 @@ impl WritableDisks<'_> {
         places.collect()
     }
 
-    /// Creates empty files for the disks that are copied while their machine runs. Overlays are created when the process is started.
+    /// Creates empty files for the disks that are copied while their machine runs. An overlay can be larger than its base image.
     pub(crate) fn begin(&self, spec: &VmSpec, offered: &[TransferDisk]) -> Result<()> {
         for place in self.places(spec)? {
             let offered = offered.iter().find(|disk| disk.index == place.index);
-            let is_file = is_own_file(&spec.disks[place.index as usize]);
-            let Some(disk) = offered.filter(|_| is_file) else {
+            let Some(disk) = offered else {
                 continue;
             };
             let made = match place.format {

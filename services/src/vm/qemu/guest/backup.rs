@@ -12,9 +12,12 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    super::disk::{
-        base::{make, not_made, overlay_of, size_of},
-        node_name,
+    super::{
+        disk::{
+            base::{make, not_made},
+            node_name,
+        },
+        system::create_file,
     },
     connect::POLL,
     control::QemuGuest,
@@ -23,24 +26,41 @@ use super::{
 };
 use crate::{
     disk_space::not_written,
-    vm::api::{DiskFormat, VmSpec},
+    vm::{
+        api::{DiskFormat, VmSpec},
+        backend::{OwnDisk, is_own_file},
+    },
 };
 
 impl QemuGuest {
-    /// Starts to copy all overlays of the machine to `folder`.
+    /// Starts to copy all writable disks of the machine to `folder`.
     pub(crate) async fn begin_copies(&mut self, spec: &VmSpec, folder: &Path) -> Result<()> {
         // An earlier backup could not be ended while QEMU did not answer.
         let _ = self.remove_copies().await;
         *self.copy_errors() = CopyErrors::new();
-        let own = self.folder();
+        let devices = self
+            .command_with("query-named-block-nodes", json!({ "flat": true }))
+            .await?;
         let mut copies = Vec::new();
-        for (index, disk) in spec.disks.iter().enumerate() {
-            let overlays = [&*own, folder].map(|folder| overlay_of(index, disk, folder));
-            let [Some(overlay), Some(copy)] = overlays else {
-                continue;
-            };
-            let size_bytes = size_of(&overlay, DiskFormat::Qcow2)?;
-            make(&copy, size_bytes).map_err(not_made)?;
+        for (index, disk) in spec.disks.iter().enumerate().filter(|it| !it.1.read_only) {
+            // The process knows the size even if the file was deleted.
+            let device = devices
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|it| it["node-name"] == node_name(index));
+            let size_bytes = device.and_then(|it| it["image"]["virtual-size"].as_u64());
+            let size_bytes = size_bytes
+                .ok_or_else(|| Status::unavailable(format!("QEMU does not report disk {index}")))?;
+            let (copy, is_raw) = (
+                folder.join(OwnDisk::copy_name(index, disk)),
+                is_own_file(disk) && disk.format == DiskFormat::Raw,
+            );
+            match is_raw {
+                true => create_file(&copy).and_then(|it| it.set_len(size_bytes)),
+                false => make(&copy, size_bytes),
+            }
+            .map_err(not_made)?;
             let path = copy.to_str().ok_or_else(|| {
                 Status::invalid_argument(format!(
                     "the path {} is not valid UTF-8: choose another folder",
@@ -48,12 +68,16 @@ impl QemuGuest {
                 ))
             })?;
             let name = format!("{BACKUP}{index}");
-            let copy = json!({
-                "driver": "qcow2",
+            let mut copy = json!({
+                "driver": if is_raw { "raw" } else { "qcow2" },
                 "node-name": self.copy_errors().node_name(index),
-                "backing": null,
+                "discard": "unmap",
+                "detect-zeroes": "unmap",
                 "file": { "driver": "file", "filename": path },
             });
+            if !is_raw {
+                copy["backing"] = Value::Null;
+            }
             let node = json!({
                 "driver": "quorum",
                 "node-name": name,

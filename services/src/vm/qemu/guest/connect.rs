@@ -160,7 +160,9 @@ pub(crate) fn how_it_ended(process: &Process, status: Option<String>, folder: &P
 /// Delay between two attempts to reach the process.
 pub(crate) const POLL: Duration = Duration::from_millis(2);
 /// Warnings that do not explain why a process has ended.
-const HARMLESS: [&str; 2] = [
+const HARMLESS: [&str; 3] = [
+    // The network card of a guest with NAT reaches its hub through sockets.
+    "warning: hub 0 with no nics",
     "warning: host doesn't support requested feature",
     // QEMU assumes the correct size for the copies of a backup.
     "warning: The target block device doesn't provide information about the block size",

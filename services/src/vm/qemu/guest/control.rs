@@ -319,6 +319,22 @@ impl Guest for QemuGuest {
         self.command("stop").await.map(drop)
     }
 
+    async fn use_base(&mut self, spec: &VmSpec, disk: usize, file: &Path) -> Result<()> {
+        let path = file.to_str().ok_or_else(|| {
+            Status::invalid_argument("the path of a base image is not valid UTF-8")
+        })?;
+        let name = format!("base{:.16}", uuid::Uuid::new_v4().simple().to_string());
+        let [added, reopened] =
+            super::super::disk::base::with_base(disk, &spec.disks[disk], path, &name);
+        self.command_with("blockdev-add", added).await?;
+        self.command_with(
+            "blockdev-reopen",
+            serde_json::json!({ "options": [reopened] }),
+        )
+        .await
+        .map(drop)
+    }
+
     async fn power_button(&mut self) -> Result<()> {
         self.command("system_powerdown").await.map(drop)
     }
@@ -558,7 +574,7 @@ impl QemuGuest {
         let mut disks = disks.as_array().into_iter().flatten().enumerate();
         let failed = disks.find_map(|(index, disk)| match disk["io-status"].as_str()? {
             "nospace" => Some(format!(
-                "its disk {index} cannot be written, because the disk of the node is full: make room, then resume the machine"
+                "its disk {index} cannot be written, because the disk of the node is full: make room, for example with `blixard trash purge`, then resume the machine"
             )),
             "failed" => Some(format!("its disk {index} failed: fix it, then resume the machine")),
             _ => None,

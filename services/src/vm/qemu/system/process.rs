@@ -2,12 +2,13 @@
 //! for it.
 
 use std::{
-    fs, io,
+    fs::{self, File},
+    io,
     os::{
         fd::{AsFd as _, OwnedFd},
         unix::fs::MetadataExt as _,
     },
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -142,6 +143,28 @@ pub(crate) fn argument(pid: u32, option: &str) -> Option<String> {
     let mut arguments = arguments.split(|byte| *byte == 0);
     arguments.find(|it| *it == option.as_bytes())?;
     String::from_utf8(arguments.next()?.to_vec()).ok()
+}
+
+/// Opens the regular files that a process has open, and returns them with their last paths.
+pub(crate) fn open_files(process: &VmProcess) -> Vec<(PathBuf, File)> {
+    let links = fs::read_dir(format!("/proc/{}/fd", process.pid))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let files = links
+        .map(|it| it.path())
+        .filter(|it| it.is_file())
+        .filter_map(|link| {
+            let (file, path) = (File::open(&link).ok()?, fs::read_link(link).ok()?);
+            let deleted = path
+                .to_str()
+                .and_then(|it| it.strip_suffix(" (deleted)"))
+                .filter(|_| !path.exists());
+            Some((deleted.map_or_else(|| path.clone(), PathBuf::from), file))
+        });
+    let files = files.collect();
+    // The number may belong to another process by now.
+    usage(process).map(|_| files).unwrap_or_default()
 }
 
 /// Returns whether a file is the standard input of a process.

@@ -1,5 +1,6 @@
 //! [`Server`]: answers one request.
 
+use crate::dispatch::Terminal as _;
 use std::{error::Error as StdError, pin::pin};
 
 use bytes::Bytes;
@@ -19,20 +20,18 @@ use super::{
     schema::ConnectProtocol,
 };
 use crate::{
-    admission::Accounts,
-    call::Subscribed,
     call::{Body, Expiry, Peer, Request},
     code::Code,
     dispatch::Dispatch as _,
     method::{MAX_MESSAGE_BYTES, Shape},
-    server::{DryRun, Router},
+    server::{Router, execute},
     status::{Result, Status},
-    transcode::{MAX_JSON_BYTES, Transcoder},
+    transcode::{MAX_JSON_BYTES, Transcoder, claim_in_advance},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{Inbound, headers::is_grpc},
         server::{
-            call::{Head, MessageOptions, Refusal, dispatched, is_critical},
+            call::{Admitted, Head, MessageOptions, Refusal},
             caller::Callers,
             web::Origins,
         },
@@ -50,7 +49,6 @@ pub(crate) struct Server<'a> {
     pub(crate) origins: &'a Origins,
     pub(crate) router: &'a Router,
     pub(crate) options: &'a MessageOptions,
-    pub(crate) accounts: &'a Accounts,
     pub(crate) peer: &'a Peer,
     pub(crate) callers: &'a Callers,
 }
@@ -61,6 +59,7 @@ impl Server<'_> {
         self,
         mut request: http::Request<B>,
         refused: impl Future<Output = Status>,
+        admitted: Admitted,
     ) -> http::Response<ConnectBody>
     where
         B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
@@ -86,7 +85,7 @@ impl Server<'_> {
         let mut response = match (not_found, format) {
             (Some(status), _) => ConnectBody::error(StatusCode::NOT_FOUND, &status),
             (_, Some(format)) if is_get => {
-                self.unless(refused, format, self.get(format, request))
+                self.unless(refused, format, self.get(format, request, admitted))
                     .await
             }
             _ if is_get => ConnectBody::error(
@@ -96,7 +95,7 @@ impl Server<'_> {
             _ if request.method() != Method::POST => only_post(),
             (_, None) => wrong_content_type(false),
             (_, Some(format)) => {
-                self.unless(refused, format, self.call(format, request))
+                self.unless(refused, format, self.call(format, request, admitted))
                     .await
             }
         };
@@ -117,9 +116,14 @@ impl Server<'_> {
         self,
         request: http::Request<TonicBody>,
         refused: impl Future<Output = Status>,
+        admitted: Admitted,
     ) -> http::Response<ConnectBody> {
-        self.unless(refused, Format::WEB, self.call(Format::WEB, request))
-            .await
+        self.unless(
+            refused,
+            Format::WEB,
+            self.call(Format::WEB, request, admitted),
+        )
+        .await
     }
 
     async fn unless(
@@ -144,10 +148,11 @@ impl Server<'_> {
         &self,
         format: Format,
         request: http::Request<B>,
+        admitted: Admitted,
     ) -> Result<http::Response<ConnectBody>> {
         let (mut parts, _) = request.into_parts();
         let body = TonicBody::new(Full::new(get::take_message(&mut parts)?));
-        self.call(format, http::Request::from_parts(parts, body))
+        self.call(format, http::Request::from_parts(parts, body), admitted)
             .await
     }
 
@@ -155,6 +160,7 @@ impl Server<'_> {
         &self,
         format: Format,
         request: http::Request<B>,
+        admitted: Admitted,
     ) -> Result<http::Response<ConnectBody>>
     where
         B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
@@ -171,16 +177,13 @@ impl Server<'_> {
             self.router,
             self.options,
             self.callers,
-            &parts.uri,
-            &parts.headers,
+            admitted.method,
+            &parts,
         )
         .map_err(|(Refusal::Status(status) | Refusal::Encoding(status))| status)?;
         let (encoding, limit_bytes) = (head.encoding, head.limit_bytes);
         let mut request = head.into_request(self.peer.clone(), Body::empty());
-        parts
-            .extensions
-            .get::<Subscribed>()
-            .inspect(|it| request.set_extension(Subscribed::clone(it)));
+        let mut memory = admitted.complete(&mut request)?;
         request.set_extension(parts.extensions);
 
         let known = request.method.descriptor();
@@ -232,35 +235,42 @@ impl Server<'_> {
             }
         };
 
+        // The server behind a relay may have other types than the descriptors with which the JSON is converted.
+        if let Some(method) = json.as_ref().filter(|_| known.is_none()) {
+            claim_in_advance(method, &mut request);
+        }
+
         let factor = if format.is_json {
             MAX_JSON_BYTES / MAX_MESSAGE_BYTES
         } else {
             1
         };
-        let reserve = is_critical(known).then_some(&self.accounts.critical_inbound_bytes);
-        let is_single = known.is_some_and(|method| !method.shape.client_streams());
         let mut inbound =
             Inbound::new(body, request.method.clone(), encoding, factor * limit_bytes);
-        inbound.charge_to(&self.accounts.inbound_bytes, reserve, is_single);
+        inbound.serve(memory.as_ref().map(|memory| memory.intake(known)));
+        inbound.keep_in(memory.as_mut());
         inbound.may_stall();
+        let decoded_bytes = request.sizes.decoded_bytes();
         request.body = Body::stream(Messages {
             inbound,
             unframed: (!format.is_stream).then(Vec::new),
             json: json.as_ref().map(|method| {
                 Transcoder::new(method.input())
-                    .ignore_unknown(true)
+                    .ignore_unknown(self.protocol.ignores_unknown)
                     .max_message_bytes(limit_bytes)
+                    .max_decoded_bytes(decoded_bytes)
             }),
             limit_bytes,
         });
-        let json = json.map(|method| Transcoder::new(method.output()));
+        let json =
+            json.map(|method| Transcoder::new(method.output()).max_decoded_bytes(decoded_bytes));
         let body = ConnectBody::new(
             json,
             self.options.response_encoding(accepted.as_ref()),
             request.deadline,
             request.sizes,
         );
-        match dispatched(self.router, request).await {
+        match execute(request, memory, |request| self.router.dispatch(request)).await {
             Err(status)
                 if !format.is_web
                     && known.is_none()
@@ -304,8 +314,8 @@ impl Server<'_> {
 
     /// Passes a call through the layers, but not to a handler.
     async fn admit(&self, mut request: Request) -> Result<()> {
-        request.set_extension(DryRun);
-        match dispatched(self.router, request).await {
+        request.state.rare_mut().is_dry_run = true;
+        match execute(request, None, |request| self.router.dispatch(request)).await {
             Err(status) if status.code() != Code::InvalidArgument => Err(status),
             _ => Ok(()),
         }

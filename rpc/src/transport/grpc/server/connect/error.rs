@@ -17,6 +17,7 @@ use crate::{
 
 /// Returns the JSON of an error.
 pub(super) fn to_json(status: &Status, sizes: SizeLimits) -> Value {
+    let status = &*status.for_peer();
     let code = match status.code() {
         Code::Cancelled => "canceled".to_owned(),
         Code::Ok => "unknown".to_owned(),

@@ -15,6 +15,7 @@ use http::{
 use http_body::Body as HttpBody;
 
 use super::format::Format;
+use crate::call::{Amount, Part};
 use crate::transport::grpc::protocol::BodyError;
 use crate::{
     call::{BodyStream, check_size},
@@ -79,7 +80,7 @@ where
     B: HttpBody<Data = Bytes> + Send + Unpin,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
-    fn poll_message(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+    fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
         let Self {
             inbound,
             unframed,
@@ -90,7 +91,7 @@ where
             Some(received) => inbound.poll_unframed(cx, received),
             None => inbound.poll_message(cx),
         });
-        Poll::Ready(next.map(|message| {
+        Poll::Ready(Part::of(next.map(|message| {
             let message = message.map_err(|error| {
                 let is_cut = matches!(error, BodyError::Cut);
                 let status = Requests::<B>::status(inbound.path(), error);
@@ -103,9 +104,9 @@ where
             let Some(json) = json else {
                 return Ok(message);
             };
-            let message = json.to_protobuf(&message)?;
+            let message = inbound.convert(message, |message| json.to_protobuf(message))?;
             check_size(message.len(), *limit_bytes, inbound.path())?;
             Ok(message)
-        }))
+        })))
     }
 }

@@ -99,7 +99,7 @@ impl ConnectBody {
     ) -> http::Response<Self> {
         if !format.is_stream {
             let mut response = Self::error_within(http_status(status.code()), status, sizes);
-            put_trailers(status.metadata(), sizes, response.headers_mut());
+            put_trailers(status.for_peer().metadata(), sizes, response.headers_mut());
             return response;
         }
         let mut body = Self {
@@ -107,7 +107,7 @@ impl ConnectBody {
             is_web: format.is_web,
             ..Self::default()
         };
-        body.end(Some(status), status.metadata());
+        body.end(Some(status), status.for_peer().metadata());
         body.with_head(format, HeaderMap::new())
     }
 
@@ -137,7 +137,7 @@ impl ConnectBody {
     /// Discards the remaining messages and ends the stream with `status`.
     pub(crate) fn abort(&mut self, status: &Status) {
         if self.messages.is_some() {
-            self.end(Some(status), status.metadata());
+            self.end(Some(status), status.for_peer().metadata());
         }
     }
 

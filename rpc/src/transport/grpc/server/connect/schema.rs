@@ -18,6 +18,7 @@ pub(crate) struct ConnectProtocol {
     own: OnceLock<HashMap<&'static str, Result<DescriptorPool>>>,
     /// Returns the services of the router's fallback.
     forwarded: Box<dyn Fn() -> BoxFuture<'static, Result<DescriptorPool>> + Send + Sync>,
+    pub(super) ignores_unknown: bool,
 }
 
 impl ConnectProtocol {
@@ -28,7 +29,13 @@ impl ConnectProtocol {
         Self {
             own: OnceLock::new(),
             forwarded: Box::new(move || Box::pin(forwarded())),
+            ignores_unknown: false,
         }
+    }
+
+    pub(crate) fn ignore_unknown(mut self, ignore: bool) -> Self {
+        self.ignores_unknown = ignore;
+        self
     }
 
     /// Returns the descriptor of a method.

@@ -1,0 +1,7 @@
+//! `blixard proxy`.
+
+mod command;
+mod listener;
+mod owner;
+
+pub(crate) use command::Proxy;

@@ -1,0 +1,21 @@
+//! The memory that callers make a server hold for their requests, and its one total.
+//!
+//! | memory | counted by | until |
+//! |---|---|---|
+//! | the call, its metadata, and a message that arrived with it | [`CallMemory`] | the call ends |
+//! | a message that arrives in parts, is inflated, or is converted from JSON | [`Intake`] | the call ends, or its handler asks for the next one |
+//! | the decoded value, as far as it exceeds its message | [`Decoding`] | the same |
+//! | data that waits in the transport for its handler | a [`Charge`] of the transport | the handler reads it |
+//!
+//! A charge never waits. It succeeds or ends its call, so partly received messages cannot block each other.
+
+mod charge;
+mod decoding;
+mod intake;
+mod total;
+
+pub(crate) use charge::Charge;
+pub(crate) use decoding::Decoding;
+pub(crate) use intake::{CallMemory, Intake};
+
+pub(crate) use total::{Allowance, Total, Usage};

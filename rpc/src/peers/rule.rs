@@ -1,0 +1,93 @@
+//! [`Rule`]: asks the authorizers of a router whether a connection belongs to the peers of the server.
+//!
+//! An authorizer decides about calls, not about connections. A connection belongs to the server if the authorizers permit it
+//! `JOIN_PATH`, or a method that they refuse to a stranger. A method that is open to everyone, such as a login, proves nothing.
+//! If `JOIN_PATH` is open to everyone, the rule may just not know that path, so the connection must also be permitted a method.
+
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
+
+use crate::{
+    call::{Arrival, Body, Codec, Method, Peer, Request, catch},
+    dispatch::{Channel, Dispatch},
+    method::{MethodDescriptor, Priority},
+    platform::random_u64,
+    status::Result,
+};
+
+/// The path with which a server asks its [`Authorize`](crate::middleware::Authorize) layers whether a connection belongs to its peers.
+///
+/// Only such a connection is [listed](super::ConnectedPeers), receives `call_all`, and is told the names of the services. If the rule
+/// refuses this path, the server asks about its methods, and accepts a connection that may call one that a stranger may not.
+/// If the rule permits this path to strangers too, a connection must also be permitted one of the methods.
+/// [`Caller::is_question`](crate::middleware::Caller::is_question) tells these questions from calls.
+pub(super) const JOIN_PATH: &str = "/blixard.peers.v1.Peers/Join";
+
+/// The rules of a router, without its other layers, and the methods of its own services.
+#[derive(Clone)]
+pub(crate) struct Rule {
+    pub(crate) authorizers: Channel,
+    pub(crate) methods: Arc<[&'static MethodDescriptor]>,
+}
+
+/// The question whose answer has shown that a connection belongs to the server.
+#[derive(Clone)]
+pub(super) struct Proof {
+    authorizers: Channel,
+    method: Method,
+}
+
+impl Rule {
+    /// Looks for the proof that the connection with these facts belongs to the server. `empty` gives a peer a session without values.
+    pub(super) async fn examine(
+        &self,
+        connection: &Arc<Arrival>,
+        empty: impl Fn(Peer) -> Arc<Arrival>,
+    ) -> Option<Proof> {
+        let proof = |method| Proof {
+            authorizers: self.authorizers.clone(),
+            method,
+        };
+        // The stranger is of the same kind, because a rule may open a method to all callers with a key.
+        let stranger = empty(match &connection.peer {
+            Some(Peer::Key(_)) => Peer::Key([0; 32].map(|_| random_u64() as u8)),
+            _ => Peer::Unknown,
+        });
+        let join = proof(Method::Path(JOIN_PATH.into()));
+        let may_join = join.check(connection).await.is_ok();
+        if may_join && (self.methods.is_empty() || join.check(&stranger).await.is_err()) {
+            return Some(join);
+        }
+        for method in &*self.methods {
+            let proof = proof(Method::Known(method));
+            if proof.check(connection).await.is_ok()
+                && (may_join || proof.check(&stranger).await.is_err())
+            {
+                return Some(proof);
+            }
+        }
+        None
+    }
+}
+
+impl Proof {
+    /// Asks the question about the connection with these facts. A panic of an authorizer counts as a refusal.
+    pub(super) async fn check(&self, connection: &Arc<Arrival>) -> Result<()> {
+        let mut request = Request::of(
+            self.method.clone(),
+            Codec::Protobuf,
+            Priority::Normal,
+            Body::empty(),
+        );
+        request.peer = connection.peer.clone().unwrap_or(Peer::Unknown);
+        request.arrive(Arc::clone(connection));
+        request.state.rare_mut().is_question = true;
+        let mut answer = pin!(async { self.authorizers.dispatch(request).await.map(drop) });
+        poll_fn(|cx| {
+            catch(self.method.path(), "authorizer", || {
+                answer.as_mut().poll(cx)
+            })
+            .unwrap_or_else(|panicked| Poll::Ready(Err(panicked)))
+        })
+        .await
+    }
+}

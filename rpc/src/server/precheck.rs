@@ -1,0 +1,87 @@
+//! The last check before a handler begins, on every transport.
+//!
+//! A transport refuses the calls of a connection that has ended, but a call that it has taken can still wait for a long time: for a worker,
+//! for earlier one-way calls, in a layer, or for its message. Each call therefore passes [`enter`] after all these waits, and nothing waits
+//! between that check and the handler.
+
+use std::sync::Arc;
+
+use crate::oneway::{SequenceSlot, forward};
+use crate::{
+    agreement::{Claimed, Verdicts},
+    call::{CallState, Request, Response},
+    connection::ChannelState,
+    dispatch::Dispatch,
+    status::Result,
+};
+
+/// Checks that the handler of a call may begin.
+///
+/// # Errors
+/// Returns `UNAVAILABLE` if the peer was revoked, or its connection has ended. The values of its login are gone then.
+#[inline]
+pub(super) fn enter(state: &CallState) -> Result<()> {
+    state.check_caller()
+}
+
+/// Waits for the turn of a one-way call. That precedes the reading of its message, so that a sequence that stands still holds no large messages.
+pub(super) async fn due(slot: Option<&SequenceSlot>) -> Result<()> {
+    match slot {
+        // Boxed, because each call of a service has the size of its largest method.
+        Some(slot) => Box::pin(slot.due()).await,
+        None => Ok(()),
+    }
+}
+
+/// A service that is not generated from a trait, such as a relay or a service of tonic. Its dispatch counts as its handler.
+pub(super) struct Foreign<D> {
+    inner: D,
+    /// Kept for a dispatch that serves one service. It may create a server for each call, which would compare the schemas each time.
+    verdicts: Option<Arc<Verdicts>>,
+}
+
+impl<D> Foreign<D> {
+    pub(super) const fn new(inner: D, verdicts: Option<Arc<Verdicts>>) -> Self {
+        Self { inner, verdicts }
+    }
+}
+
+impl<D: Dispatch> Foreign<D> {
+    async fn begin(&self, mut request: Request) -> Result<Response> {
+        enter(&request.state)?;
+        if self.verdicts.is_some() && request.claimed != Claimed::Nothing {
+            request.state.rare_mut().verdicts.clone_from(&self.verdicts);
+        }
+        self.inner.dispatch(request).await
+    }
+
+    async fn begin_in_order(&self, request: Request, slot: Arc<SequenceSlot>) -> Result<Response> {
+        let terminal = self.inner.terminal();
+        if let Some(upstream) = terminal.destination() {
+            return forward(request, slot, upstream, |request| self.begin(request)).await;
+        }
+        // A router in this process leads to a generated handler, which takes the turn itself.
+        if terminal.channel_state() == ChannelState::Unknown
+            && terminal.resolve(request.method.path()).is_some()
+        {
+            return self.begin(request).await;
+        }
+        let order = slot.due().await;
+        order.and(
+            SequenceSlot::pass_after_start(Some(slot), std::pin::pin!(self.begin(request))).await,
+        )
+    }
+}
+
+impl<D: Dispatch> Dispatch for Foreign<D> {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        match SequenceSlot::of(&request.state) {
+            Some(slot) => Box::pin(self.begin_in_order(request, slot)).await,
+            None => self.begin(request).await,
+        }
+    }
+
+    fn inner_dispatch(&self) -> Option<&impl Dispatch> {
+        Some(&self.inner)
+    }
+}
