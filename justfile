@@ -108,17 +108,17 @@ raft ROUNDS="20":
 
 # Runs random sequences of repairs and faults on real nodes. `just repairs 1 37` repeats the seed 37.
 repairs COUNT="100" FIRST="1":
-    tests/cli/control/sequences/run {{COUNT}} {{FIRST}}
+    cli/tests/cli/control/sequences/run {{COUNT}} {{FIRST}}
 
 # Runs random commands and faults, and checks that they lose no marker in a disk, a snapshot or an image.
 inventory COUNT="100" FIRST="1":
-    tests/cli/control/sequences/run {{COUNT}} {{FIRST}} lose_no_marker_1
+    cli/tests/cli/control/sequences/run {{COUNT}} {{FIRST}} lose_no_marker_1
 
 # Upgrades a cluster of released nodes and downgrades it again, under load. The first run builds the released node.
 upgrade:
     bash .ci/check upgrade
 
-# Runs three nodes of a commit, and stores their files in tests/stored/clusters. The first run builds that node.
+# Runs three nodes of a commit, and stores their files in tests/compat/stored/clusters. The first run builds that node.
 store COMMIT:
     bash .ci/check store-{{COMMIT}}
 
@@ -132,7 +132,7 @@ simulate-raft SEEDS="0..10000":
 
 # Applies known bugs of connections and Raft, each of which a test must find. It patches the work tree. `just mutants any_stream_wins` applies one.
 mutants *NAMES:
-    tests/mutants/run {{NAMES}}
+    tests/checks/mutants/run {{NAMES}}
 
 # Compares calls with irpc, tonic, tarpc, raw TLS and raw iroh, as described in benches/peers/README.md. `just peers calls` is the main benchmark.
 peers *ARGS:
@@ -148,15 +148,15 @@ instructions *ARGS:
 
 # Packages the crates, runs the README's program and a node from them, and compiles the examples of the release with them.
 packages:
-    bash .ci/packages
+    bash release/packages
 
 # Builds the crates, the wheel, the Debian package and their checksums in target/dist. Publishes nothing.
 dist:
-    bash .ci/dist
+    bash release/dist
 
 # Publishes the crates and the wheel. `just publish --dry-run` uploads nothing.
 publish *ARGS:
-    bash .ci/publish {{ARGS}}
+    bash release/publish {{ARGS}}
 
 # Builds the Debian package in target/debian.
 deb:

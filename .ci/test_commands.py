@@ -46,7 +46,7 @@ def test_dependencies_are_compiled_once(command):
     others = [unit for key, unit in units(command).items() if key not in units(WORKSPACE)]
     again = [it for it in others if it["pkg_id"].startswith("registry+") or command == SYSTEM]
     names = sorted({it["pkg_id"].rpartition("#")[2] for it in again})
-    assert not names, "add the missing features to tests/features/Cargo.toml"
+    assert not names, "add the missing features to tests/checks/features/Cargo.toml"
 
 
 def test_the_framework_needs_neither_the_node_nor_its_hosts():

@@ -326,7 +326,7 @@ def transcode() -> Iterator[bytes]:
 
 
 def schema() -> Iterator[bytes]:
-    for pattern in "fuzz/*.proto", "tests/grpc/imported/proto/**/*.proto":
+    for pattern in "fuzz/*.proto", "tests/framework/grpc/imported/proto/**/*.proto":
         yield from (b"\0" + it.read_bytes() for it in sorted(ROOT.glob(pattern)))
     for encoding in "latin-1", "utf-16":
         source = '/* é */ message A { optional bytes a = 1 [default = "é"]; } // é'
@@ -406,7 +406,7 @@ def config() -> Iterator[bytes]:
         yield b"\1" + b"\n".join(lines)
     yield b'\1[iroh]\nrelays = ["%b"]\ncongestion = "bbr"\nmax_silence = "1m"' % RELAY
     yield from (b"\1[limits]\nmax_metadata_bytes = 9000", b'\1listen = "a"', b"\1FUZZED_MODE=grpc")
-    certificate = (ROOT / "tests/stored/format-1/relays/relay-ca.pem").read_text()
+    certificate = (ROOT / "tests/compat/stored/format-1/relays/relay-ca.pem").read_text()
     yield from (b"\2" + certificate.encode(), b"\2" + ssl.PEM_cert_to_DER_cert(certificate))
     # An Ed25519 key of zeros in PKCS #8.
     yield b"\2" + bytes.fromhex("302e020100300506032b657004220420") + bytes(32)
@@ -437,7 +437,7 @@ def stored() -> Iterator[bytes]:
 
 def macros() -> Iterator[bytes]:
     item = rb"^#\[(?:iroh_service|message|derive)(?:\((.*)\))?\]\n((?s:.*?)^\})"
-    for path in sorted(ROOT.glob("tests/ui/*/*.rs")):
+    for path in sorted(ROOT.glob("tests/framework/ui/*/*.rs")):
         found = re.findall(item, path.read_bytes(), re.MULTILINE)
         yield from (seed for it in found if len(seed := b"\0".join(it)) <= 1024)
 

@@ -19,7 +19,7 @@ use crate::{
     target::{Remote, TargetArgs},
 };
 
-const MAX_MESSAGE_BYTES: usize = 10 << 20;
+const MAX_MESSAGE_BYTES: usize = SizeLimits::new().message_bytes();
 
 #[derive(Args, Debug)]
 pub(crate) struct SessionArgs {

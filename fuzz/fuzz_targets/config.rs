@@ -132,4 +132,4 @@ fn page(data: &[u8]) {
 }
 
 const PREFIX: &str = "FUZZED";
-const CERTIFICATE: &[u8] = include_bytes!("../../tests/stored/format-1/relays/relay-ca.pem");
+const CERTIFICATE: &[u8] = include_bytes!("../../tests/compat/stored/format-1/relays/relay-ca.pem");

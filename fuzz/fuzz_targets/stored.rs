@@ -20,6 +20,8 @@ mod mark;
 mod omissions;
 #[path = "../../raft-transport/src/openraft/disk/origin.rs"]
 mod origin;
+#[path = "../../services/src/private_files.rs"]
+mod private_files;
 #[path = "../../node/src/quoted.rs"]
 mod quoted;
 #[path = "../../raft-transport/src/random.rs"]

@@ -1,21 +1,27 @@
-//! Checks that must pass for any bytes from a peer, with one function for each fuzz target. `tests/calls/message/corpus.rs` runs the same functions on the
+//! Checks that must pass for any bytes from a peer, with one function for each fuzz target. `tests/framework/calls/message/corpus.rs` runs the same functions on the
 //! checked-in corpora.
 
 use std::fmt::Debug;
 
 use blixard_rpc::{
-    Code, Message,
+    Code, Message, Metadata,
     codec::Codec,
     link,
     wire::{
         self, FrameType, Header, Hello, MethodRef, RequestHead, ResponseHead, StatusHead,
-        WireError,
-        limits::{self, HEADER_BYTES, MAX_HEAD_BYTES},
+        WireError, limits::HEADER_BYTES,
     },
 };
 use bytes::{Bytes, BytesMut};
 
 use super::types::{Choice, Lists, ShapesService, Tree, Wide};
+
+// The limits of PROTOCOL.md.
+const MAX_HEAD_BYTES: usize = 64 << 10;
+const MAX_ENCODED_BYTES: usize = (10 << 20) + (10 << 20) / 128 + 16;
+const MAX_HELLO_SERVICES: usize = 512;
+const MAX_PATH_BYTES: usize = 1024;
+const MAX_STATUS_MESSAGE_BYTES: usize = 4 << 10;
 
 /// Maximum memory for decoding an outline twice and comparing it.
 const MAX_OUTLINE_MEMORY_BYTES: u64 = 4 << 20;
@@ -72,12 +78,12 @@ pub fn hello(data: &[u8]) {
         let Ok(hello) = Hello::decode(data) else {
             return;
         };
-        assert!(hello.services.len() <= limits::MAX_HELLO_SERVICES);
+        assert!(hello.services.len() <= MAX_HELLO_SERVICES);
         let sent = written(|out| hello.encode(out));
         assert!(sent.len() <= MAX_HEAD_BYTES);
         let back = Hello::decode(&sent).expect("encoded data can be decoded");
         let names: usize = hello.services.iter().map(|(name, _)| name.len() + 64).sum();
-        let fits = |name: &str| name.len() <= limits::MAX_PATH_BYTES;
+        let fits = |name: &str| name.len() <= MAX_PATH_BYTES;
         if names + 64 <= MAX_HEAD_BYTES && hello.services.iter().all(|(name, _)| fits(name)) {
             assert_eq!(back, hello);
         }
@@ -113,9 +119,9 @@ fn request_head(bytes: &[u8]) {
         return;
     };
     if let MethodRef::Path(path) = head.method {
-        assert!(path.starts_with('/') && path.len() <= limits::MAX_PATH_BYTES);
+        assert!(path.starts_with('/') && path.len() <= MAX_PATH_BYTES);
     }
-    assert!(wire::metadata_fits(&head.metadata));
+    assert!(metadata_fits(&head.metadata));
     let sent = written(|out| {
         RequestHead::encode(
             head.method,
@@ -140,7 +146,7 @@ fn response_head(bytes: &[u8]) {
     let Ok(head) = ResponseHead::decode(bytes) else {
         return;
     };
-    assert!(wire::metadata_fits(&head.metadata) && wire::metadata_fits(&head.trailers));
+    assert!(metadata_fits(&head.metadata) && metadata_fits(&head.trailers));
     let sent = written(|out| ResponseHead::encode(&head.metadata, &head.trailers, out));
     assert!(sent.len() <= MAX_HEAD_BYTES);
     assert_eq!(ResponseHead::decode(&sent), Ok(head));
@@ -151,7 +157,7 @@ fn status_head(bytes: &[u8]) {
         return;
     };
     assert_ne!(status.code(), Code::Ok);
-    assert!(wire::metadata_fits(status.metadata()));
+    assert!(metadata_fits(status.metadata()));
     let sent = written(|out| StatusHead::encode(&status, out));
     assert!(sent.len() <= MAX_HEAD_BYTES);
     let back = StatusHead::decode(&sent).expect("encoded data can be decoded");
@@ -159,7 +165,7 @@ fn status_head(bytes: &[u8]) {
     assert_eq!(back.metadata(), status.metadata());
     assert_eq!(back.details(), status.details());
     assert_eq!(back.was_accepted(), status.was_accepted());
-    if status.message().len() <= limits::MAX_STATUS_MESSAGE_BYTES {
+    if status.message().len() <= MAX_STATUS_MESSAGE_BYTES {
         assert_eq!(back.message(), status.message());
     } else {
         assert!(status.message().starts_with(back.message()));
@@ -182,7 +188,7 @@ fn check_payload(header: Header, payload: Bytes) {
         FrameType::StreamData => {
             let (mut payload, mut left) = (&payload[..], payload.len());
             while let Ok(Some(message)) = wire::take_message(&mut payload) {
-                assert!(message.len() <= limits::MAX_ENCODED_BYTES);
+                assert!(message.len() <= MAX_ENCODED_BYTES);
                 assert!(
                     payload.len() + message.len() < left,
                     "each message makes the rest shorter"
@@ -241,6 +247,10 @@ pub(super) fn cut_up(stream: &[u8], seed: u8) -> Vec<Bytes> {
         rest = after;
     }
     chunks
+}
+
+fn metadata_fits(metadata: &Metadata) -> bool {
+    metadata.len() <= 128 && metadata.size_bytes() <= 8 << 10
 }
 
 fn written(write: impl FnOnce(&mut BytesMut)) -> BytesMut {

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use blixard_rpc::{
-    Code, Result, Router, Streaming, call::Encoding, internal::encoded_limit_bytes, iroh_service,
-    transport::grpc::replay,
+    Code, Result, Router, Streaming,
+    call::Encoding,
+    internal::encoded_limit_bytes,
+    iroh_service,
+    transport::grpc::replay::{self, Block},
 };
 use bytes::{Bytes, BytesMut};
 
@@ -66,30 +69,30 @@ pub fn headers(data: &[u8]) {
         pairs.push((name, value));
         rest = after;
     }
-    let block = replay::block(&pairs);
-    if let Some(metadata) = replay::read_metadata(&block) {
-        let written = replay::write_metadata(&metadata);
-        assert_eq!(replay::read_metadata(&written), Some(metadata));
+    let block = Block::new(&pairs);
+    if let Some(metadata) = block.metadata() {
+        let written = Block::of_metadata(&metadata);
+        assert_eq!(written.metadata(), Some(metadata));
     }
-    match replay::read_status(&block) {
+    match block.status() {
         None | Some(Ok(_)) => {}
         Some(Err(status)) => {
             assert_ne!(status.code(), Code::Ok);
-            let written = replay::write_status(&status);
-            let Some(Err(back)) = replay::read_status(&written) else {
+            let written = Block::of_status(&status);
+            let Some(Err(back)) = written.status() else {
                 panic!("{status:?} became {written:?}");
             };
             assert_eq!(back.code(), status.code());
             assert_eq!(back.was_accepted(), status.was_accepted());
             // Long values are truncated or left out. Encoding the decoded status again must give the same result.
             assert!(status.message().starts_with(back.message()));
-            assert_eq!(replay::write_status(&back), written);
+            assert_eq!(Block::of_status(&back), written);
         }
     }
     for (_, value) in pairs {
-        if let Some(timeout) = replay::read_timeout(value) {
-            let written = replay::write_timeout(timeout).expect("a decoded timeout can be encoded");
-            let back = replay::read_timeout(written.as_bytes())
+        if let Some((timeout, written)) = replay::read_timeout(value) {
+            let written = written.expect("a decoded timeout can be encoded");
+            let (back, _) = replay::read_timeout(written.as_bytes())
                 .expect("an encoded timeout can be decoded");
             assert!(back >= timeout, "{timeout:?} became {back:?}");
             assert!(back - timeout <= timeout / 10_000 + Duration::from_nanos(1));

@@ -10,7 +10,7 @@ use blixard_rpc::{
     status::Detail,
     wire::{
         FrameType, Header, Hello, MethodRef, RequestHead, RequestId, ResponseHead, StatusHead,
-        put_call, put_length,
+        put_call,
     },
 };
 use bytes::{Bytes, BytesMut};
@@ -170,7 +170,7 @@ fn streams() -> Vec<(&'static str, Vec<u8>)> {
     );
     let mut batch = BytesMut::new();
     for message in [&b""[..], b"a", &[7; 300]] {
-        put_length(message.len(), &mut batch);
+        prost::encoding::encode_varint(message.len() as u64, &mut batch);
         batch.extend_from_slice(message);
     }
     let lane = [

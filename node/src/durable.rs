@@ -8,13 +8,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use blixard_services::private_files::{self, sync_name};
+
 use crate::layout;
 
 /// Creates a folder and its missing parents, which only the current user can access.
 pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
     let is_new = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
     let new: Vec<_> = folder.ancestors().take_while(is_new).collect();
-    layout::create_folder(folder)?;
+    private_files::create_folder(folder)?;
     new.into_iter().try_for_each(sync)
 }
 
@@ -54,23 +56,9 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
     sync_name(path)
 }
 
-fn sync_name(path: &Path) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied};
-
-    match File::open(path.with_file_name(".")).and_then(|folder| folder.sync_all()) {
-        // Some network file systems cannot sync folders, and a folder for backups may be writable
-        // without being readable.
-        Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied) => Ok(()),
-        synced => synced,
-    }
-}
-
 /// Writes a file that only its owner can read, like [`append_sparse`], and syncs it.
 pub(crate) fn write_sparse(path: &Path, data: &mut dyn io::Read) -> io::Result<()> {
-    let (file, mut part) = (
-        blixard_services::redb_recovery::create_file(path)?,
-        Vec::new(),
-    );
+    let (file, mut part) = (private_files::create_file(path)?, Vec::new());
     while io::Read::read_to_end(&mut io::Read::take(&mut *data, 1 << 20), &mut part)? > 0 {
         append_sparse(&file, &part)?;
         part.clear();

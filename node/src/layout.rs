@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{self, Write as _},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -14,6 +14,7 @@ use blixard_rpc::{
     internal::small_file,
     transport::iroh::{EndpointAddr, EndpointId, IrohPeer, SecretKey},
 };
+use blixard_services::private_files::create_folder;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
 /// Files and members of a cluster.
@@ -310,18 +311,6 @@ fn identity(
     write_private(&folder.join("certificate.pem"), &certificate.pem())?;
     write_private(&folder.join("key.pem"), &key.serialize_pem())?;
     Ok(secret.public())
-}
-
-/// Creates a folder and its missing parents, which only the current user can access.
-///
-/// # Errors
-///
-/// Returns an error if the folder cannot be created.
-pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)
 }
 
 /// Writes a file that only its owner can read. The permissions are set before the first byte is written.

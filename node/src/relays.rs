@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_files_of_commit_c824683_open_completely() {
-        let folder = blixard_harness::tools::root().join("tests/stored/format-1/relays");
+        let folder = blixard_harness::tools::root().join("tests/compat/stored/format-1/relays");
         let relays = Relays::open(&folder).unwrap();
         assert_eq!(relays.urls, [url("https://127.0.0.1:1").unwrap()]);
         assert_eq!(relays.token.as_deref().map(str::trim), Some("stored-token"));

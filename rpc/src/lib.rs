@@ -178,7 +178,8 @@ pub mod wire;
 #[cfg_attr(doc, doc(hidden))]
 pub mod checks {
     pub use crate::codegen::{
-        ErrorOfCall, Fallible, Lendable, Sendable, Transferable, Value, Way, convert, prost_field,
+        Convert, Converted, ErrorOfCall, Fallible, Lendable, One, Prost, Sendable, Text,
+        Transferable, Value, Way,
     };
 }
 /// Items that the other crates of this workspace share. They may change in any release.

@@ -9,7 +9,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
 ///
 /// gRPC suggests this limit. Metadata of this size in base64 and the headers of the call stay below
 /// 16 KiB, above which other libraries refuse headers.
-pub const MAX_METADATA_BYTES: usize = 8 * 1024;
+pub(crate) const MAX_METADATA_BYTES: usize = 8 * 1024;
 
 /// Sizes of messages and metadata that one side sends and receives, on all transports.
 ///

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::redb_recovery;
+use crate::private_files;
 
 /// Repeats an attempt to take a lock, for two seconds.
 ///
@@ -59,7 +59,7 @@ impl DataFolder {
             let why = format!("the data folder {} cannot be used: {error}", path.display());
             io::Error::new(error.kind(), why)
         };
-        redb_recovery::create_folder(path).map_err(failed)?;
+        private_files::create_folder(path).map_err(failed)?;
         let (identity, new) = (path.join(IDENTITY), path.join(NEW));
         loop {
             let is_new = !identity.try_exists().map_err(failed)?;
@@ -134,20 +134,6 @@ pub fn file_identity(file: &fs::Metadata) -> String {
         std::os::unix::fs::MetadataExt::ino(file),
         born.unwrap_or_default().as_nanos()
     )
-}
-
-/// Returns the overlays in the folder of a machine.
-///
-/// # Errors
-/// Fails if the folder exists, but cannot be read.
-#[doc(hidden)]
-pub fn overlays_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files: Vec<PathBuf> = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        files => files?.map(|it| Ok(it?.path())).collect::<io::Result<_>>()?,
-    };
-    files.retain(|it| it.extension().is_some_and(|it| it == "qcow2"));
-    Ok(files)
 }
 
 /// Returns the id of the data folder that contains a file, directly or in a subfolder, or `None` if the folder has no identity.

@@ -14,8 +14,8 @@ use redb::{Database, WriteTransaction};
 use crate::{
     data_folder::{id_of, patiently},
     disk_space::is_full,
-    redb_recovery,
-    redb_stamp::{Format, stamp},
+    private_files,
+    redb_stamp::{Format, Stamp},
 };
 
 /// Reason why records could not be read or written.
@@ -88,10 +88,12 @@ pub(crate) fn open_in(
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
         let prepare = |database: &Database| {
-            stamp(database, path, FORMAT, folder).map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => Failure::Refused(error),
-                _ => error.into(),
-            })?;
+            Stamp(database)
+                .write(path, FORMAT, folder)
+                .map_err(|error| match error.kind() {
+                    io::ErrorKind::InvalidData => Failure::Refused(error),
+                    _ => error.into(),
+                })?;
             let writing = database.begin_write()?;
             tables(&writing)?;
             writing.commit()?;
@@ -99,7 +101,7 @@ pub(crate) fn open_in(
         };
         if path.try_exists()? {
             // Fails if the file belongs to another user. That user has then chosen who can access it.
-            let _ = redb_recovery::restrict(path);
+            let _ = private_files::restrict(path);
             // Without the check, redb panics when it reads some damaged files.
             let database = builder.set_check_integrity_on_open(true).open(path)?;
             prepare(&database)?;
@@ -107,7 +109,7 @@ pub(crate) fn open_in(
         }
         // The file gets its name when it is complete. So a file without content is always a damaged one, and is not created again.
         let new = path.with_extension("new");
-        redb_recovery::prepare(&new)?;
+        private_files::prepare(&new)?;
         let database = builder.create(&new)?;
         prepare(&database)?;
         fs::rename(&new, path)?;

@@ -71,10 +71,10 @@ pub mod node;
 pub mod paced_file;
 #[cfg(any(feature = "auth", all(feature = "vm-host", target_os = "linux")))]
 mod permit;
+#[doc(hidden)]
+pub mod private_files;
 #[cfg(feature = "raft")]
 pub mod raft;
-#[doc(hidden)]
-pub mod redb_recovery;
 #[cfg(feature = "stored")]
 #[doc(hidden)]
 pub mod redb_stamp;

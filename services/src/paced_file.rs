@@ -16,6 +16,9 @@ pub struct PacedFile {
 }
 
 impl PacedFile {
+    /// Number of bytes after which a file is synced. A disk writes them within a few hundredths of a second.
+    pub const SYNC_BYTES: usize = 8 << 20;
+
     /// Continues to write an open file.
     #[must_use]
     pub const fn new(file: File) -> Self {
@@ -36,7 +39,7 @@ impl Write for PacedFile {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let written = self.file.write(data)?;
         self.unsynced_bytes += written;
-        if self.unsynced_bytes >= SYNC_BYTES {
+        if self.unsynced_bytes >= Self::SYNC_BYTES {
             self.file.sync_data()?;
             self.unsynced_bytes = 0;
         }
@@ -53,6 +56,3 @@ impl Seek for PacedFile {
         self.file.seek(position)
     }
 }
-
-/// Number of bytes after which a file is synced. A disk writes them within a few hundredths of a second.
-pub const SYNC_BYTES: usize = 8 << 20;

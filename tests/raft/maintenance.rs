@@ -9,7 +9,10 @@ use std::{
     },
 };
 
-use blixard_harness::{folder::Folder, net::soon};
+use blixard_harness::{
+    folder::Folder,
+    net::{soon, when_free},
+};
 use blixard_raft_transport::{
     Network, Transport, TransportConfig,
     openraft::{
@@ -43,12 +46,10 @@ async fn start(folder: &Folder) -> (Raft<Types<Nothing>, StateStore<Nothing>>, T
     let network = Network::new().custom(|_, _| Channel::new(Memory::new(Router::new())));
     let transport = Transport::new(config, network).unwrap();
     // The tasks of the previous engine release the folder in the background.
-    let (log, state) = soon(async {
-        loop {
-            match open(folder.path(), Nothing, &StoreOptions::default()) {
-                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => yield_now().await,
-                opened => break opened.unwrap(),
-            }
+    let (log, state) = when_free(|| async {
+        match open(folder.path(), Nothing, &StoreOptions::default()) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => None,
+            opened => Some(opened.unwrap()),
         }
     })
     .await;

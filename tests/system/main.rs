@@ -4,7 +4,6 @@
 
 mod examples;
 // The tests of the command line share this folder.
-#[path = "../foreign/mod.rs"]
 mod foreign;
 mod network;
 mod proxies;

@@ -7,7 +7,6 @@ mod alerts;
 mod authority;
 mod check;
 mod files;
-mod gate;
 mod hosts;
 mod log;
 mod page;

@@ -42,16 +42,17 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// Returns an error if the folder does not contain a cluster.
+    /// Returns an error if the folder does not contain a cluster, or if a member runs a release before 0.1.2.
     pub async fn updated(prefer: Prefer, folder: &Path) -> Result<(Self, Vec<u64>), Failure> {
         let mut admin = Self::preferring(prefer, folder).await?;
         // Meanwhile, the first calls connect. With an outdated certificate, only the renewal succeeds.
         let current = async {
-            admin.leaders(GENERATION_PATIENCE).await;
-            admin.members().await
+            admin.leaders(GENERATION_PATIENCE).await?;
+            Ok::<_, Failure>(admin.members().await)
         };
-        let (renewed, mut list, _) =
+        let (renewed, list, _) =
             tokio::join!(admin.renew(folder, false), current, admin.distance());
+        let mut list = list?;
         if renewed.unwrap_or_default() {
             admin = admin.reopen(prefer, folder).await?;
             list = admin.members().await;

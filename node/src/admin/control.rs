@@ -156,9 +156,7 @@ impl Admin {
                         "this computer does not reach the leader, node {leader}: run `blixard member lead {id}`, and repeat the command"
                     )));
                 }
-                let control = self.control(leader)?;
-                self.check_release(leader).await?;
-                call(control).await
+                call(self.control(leader)?).await
             };
             match attempt.await {
                 Err(status) if is_silence(&status) && began.elapsed() < ELECTION_PATIENCE => {
@@ -168,19 +166,17 @@ impl Admin {
             }
         }
     }
+}
 
-    /// Refuses a member whose release lacks guards on which the commands rely.
-    async fn check_release(&self, id: u64) -> Result<()> {
-        let status = NodeStatusClient::new(self.channels[&id].clone()).with(self.patience().await);
-        let version = status.version().await?.version;
-        if is_supported(&version) {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(format!(
-            "node {id} runs {}: first upgrade all nodes to 0.1.2, with the command line of that release; nothing was changed",
-            OneLine(&version)
-        )))
+/// Refuses a member whose release lacks guards on which the commands rely.
+pub(super) fn check_release(id: u64, version: &str) -> Result<()> {
+    if is_supported(version) {
+        return Ok(());
     }
+    Err(Status::failed_precondition(format!(
+        "node {id} runs {}: first upgrade all nodes to 0.1.2, with the command line of that release; nothing was changed",
+        OneLine(version)
+    )))
 }
 
 fn is_supported(version: &str) -> bool {

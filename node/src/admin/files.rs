@@ -39,7 +39,7 @@ pub fn write_members(folder: &Path, members: &[Member]) -> io::Result<bool> {
     let (known, urls) = listed(members);
     // The file is replaced at once, because other commands may read it.
     let draft = folder.join(format!("members.{}.tmp", std::process::id()));
-    layout::create_folder(&draft)?;
+    blixard_services::private_files::create_folder(&draft)?;
     Layout::write(&draft, &known, &urls)?;
     let (file, new) = (folder.join("members"), draft.join("members"));
     let is_new = !known.is_empty() && fs::read(&file).ok() != Some(fs::read(&new)?);

@@ -17,7 +17,7 @@ use blixard_services::{
 };
 use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
-use super::current::Current;
+use super::{control::check_release, current::Current};
 use crate::{
     Failure,
     generation::Generation,
@@ -117,23 +117,24 @@ impl Admin {
     }
 
     /// Returns the members that say that they lead, and notes the newest generation among all answers. After an answer, the next member has
-    /// as long again and `patience`, so that a dead host delays no command for long.
-    pub(super) async fn leaders(&self, patience: Duration) -> Vec<u64> {
+    /// as long again and `patience`, so that a dead host delays no command for long. Fails if a member runs an unsupported release.
+    pub(super) async fn leaders(&self, patience: Duration) -> Result<Vec<u64>, Status> {
         let (began, mut asked, mut leaders, mut wait) =
             (Instant::now(), JoinSet::new(), Vec::new(), MAX_DISTANCE);
         for channel in self.channels.values() {
             let status = NodeStatusClient::new(channel.clone());
-            asked.spawn(async move { status.raft().await });
+            asked.spawn(async move { tokio::try_join!(status.raft(), status.version()) });
         }
         while let Ok(Some(answer)) = tokio::time::timeout(wait, asked.join_next()).await {
-            if let Ok(Ok(status)) = answer {
+            if let Ok(Ok((status, release))) = answer {
+                check_release(status.id, &release.version)?;
                 wait = wait.min(began.elapsed() + patience);
                 self.generation.learn(status.term);
                 leaders.extend(status.leader.filter(|it| *it == status.id));
             }
         }
         leaders.sort_unstable();
-        leaders
+        Ok(leaders)
     }
 
     /// Checks that the members of this folder are one cluster.
@@ -143,11 +144,11 @@ impl Admin {
     /// Names the leaders if there are several.
     pub async fn check_one_leader(&self) -> Result<(), Failure> {
         // The answers of the first round may come from both sides of an election.
-        if self.leaders(PATIENCE / 5).await.len() < 2 {
+        if self.leaders(PATIENCE / 5).await?.len() < 2 {
             return Ok(());
         }
         tokio::time::sleep(PATIENCE / 2).await;
-        match &self.leaders(PATIENCE).await[..] {
+        match &self.leaders(PATIENCE).await?[..] {
             leaders @ [_, _, ..] => Err(format!(
                 "each of the nodes {leaders:?} leads a cluster of its own: the highest term belongs to the latest recovery; stop the nodes with far lower terms"
             ).into()),

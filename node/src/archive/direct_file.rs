@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::FileExt as _,
 };
 
-use blixard_services::paced_file::SYNC_BYTES;
+use blixard_services::paced_file::PacedFile;
 
 /// A new file that is written in large blocks with `O_DIRECT`.
 ///
@@ -86,7 +86,11 @@ impl DirectFile {
         }
         self.buffer.truncate(self.start);
         self.written_bytes += BLOCK_BYTES as u64;
-        if !self.is_direct && self.written_bytes.is_multiple_of(SYNC_BYTES as u64) {
+        if !self.is_direct
+            && self
+                .written_bytes
+                .is_multiple_of(PacedFile::SYNC_BYTES as u64)
+        {
             self.file.sync_data()?;
         }
         Ok(())

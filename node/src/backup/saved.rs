@@ -6,10 +6,10 @@ use std::{
 };
 
 use blixard_rpc::Streaming;
+use blixard_services::vm::Qemu;
 use blixard_services::vm::{BackedUpVm, Cause, Reason};
 use tokio::task::spawn_blocking;
 
-use crate::control::INTERRUPTED;
 use crate::{
     Failure,
     archive::{self, Omissions},
@@ -91,7 +91,7 @@ impl Saved {
                 let file = path.strip_prefix(&folder).ok().and_then(Path::to_str);
                 let Some(file) = file.filter(|it| {
                     it.ends_with(".qcow2")
-                        || *it == INTERRUPTED
+                        || Qemu::DISK_MARKS.contains(it)
                         || self
                             .carried
                             .iter()
@@ -101,15 +101,18 @@ impl Saved {
                 };
                 loop {
                     let mut data = Vec::with_capacity(PART_BYTES);
-                    if content.take(PART_BYTES as u64).read_to_end(&mut data)? == 0 {
-                        return Ok(());
-                    }
+                    // The last part may be empty, so that an empty file arrives too.
+                    let is_last =
+                        content.take(PART_BYTES as u64).read_to_end(&mut data)? < PART_BYTES;
                     send(DiskPart {
                         machine: self.machine.vm.name.clone(),
                         file: file.to_owned(),
                         data: data.into(),
                         ..DiskPart::default()
                     })?;
+                    if is_last {
+                        return Ok(());
+                    }
                 }
             })?;
             parts.finish();

@@ -20,18 +20,18 @@ use blixard_services::auth::Role;
 /// Records and fields of later releases are kept. A later release with an incompatible format increases the number in the first line, which
 /// this release then does not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Admission(Vec<Record>);
+pub(crate) struct Admission(Vec<Record>);
 
 /// A line of the text: its kind, and its fields by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     kind: String,
     fields: BTreeMap<String, String>,
 }
 
 /// Reason why a token cannot be used or created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TokenError {
+pub(crate) enum TokenError {
     /// The cluster does not know the token.
     Unknown,
     /// The token has expired.
@@ -47,23 +47,23 @@ pub enum TokenError {
 impl Admission {
     /// Returns the peer with this key.
     #[must_use]
-    pub fn peer(&self, key: &str) -> Option<&Record> {
+    pub(crate) fn peer(&self, key: &str) -> Option<&Record> {
         self.peers().find(|peer| peer.has_key(key))
     }
 
     /// Returns the admitted node with this id.
     #[must_use]
-    pub fn node(&self, id: u64) -> Option<&Record> {
+    pub(crate) fn node(&self, id: u64) -> Option<&Record> {
         self.peers().find(|peer| peer.id() == Some(id))
     }
 
     /// Returns the admitted peers.
-    pub fn peers(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Record> {
         self.all(PEER)
     }
 
     /// Returns the removed peers, whose roles are not valid any more.
-    pub fn removed(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn removed(&self) -> impl Iterator<Item = &Record> {
         self.all(REMOVED)
     }
 
@@ -76,7 +76,7 @@ impl Admission {
     ///
     /// Earlier releases record no issuer. Their tokens end with the next removal of any peer that
     /// may have been an administrator. The records are in the order of their creation.
-    pub fn tokens(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Record> {
         let last_admin = self.0.iter().rposition(|it| {
             it.kind == REMOVED && it.id().is_none() && it.role().is_none_or(|it| it == Role::Admin)
         });
@@ -106,7 +106,7 @@ impl Admission {
     /// # Errors
     ///
     /// Returns an error if there are too many tokens.
-    pub fn add_token(&mut self, token: Record, now: u64) -> Result<(), TokenError> {
+    pub(crate) fn add_token(&mut self, token: Record, now: u64) -> Result<(), TokenError> {
         self.retain_tokens(|it| it.expires() + KEPT_SECONDS > now && !it.has_key(token.key()));
         if self.tokens().count() >= MAX_TOKENS {
             return Err(TokenError::TooMany);
@@ -123,7 +123,7 @@ impl Admission {
     /// # Errors
     ///
     /// Returns an error if the token is unknown, expired or used.
-    pub fn token(&self, key: &str, user: &str, now: u64) -> Result<&Record, TokenError> {
+    pub(crate) fn token(&self, key: &str, user: &str, now: u64) -> Result<&Record, TokenError> {
         let token = self.tokens().find(|it| it.has_key(key));
         let token = token.or_else(|| self.tokens().find(|it| it.get(USED) == Some(key)));
         let token = token.ok_or(TokenError::Unknown)?;
@@ -143,7 +143,7 @@ impl Admission {
     /// # Errors
     ///
     /// Returns an error if the key of the peer belongs to another peer, a removed peer or a token.
-    pub fn admit(&mut self, token: &str, peer: Record) -> Result<(), TokenError> {
+    pub(crate) fn admit(&mut self, token: &str, peer: Record) -> Result<(), TokenError> {
         let is_repeated = self
             .tokens()
             .any(|it| it.has_key(token) && it.get(USED) == Some(peer.key()));
@@ -166,7 +166,7 @@ impl Admission {
     }
 
     /// Adds a peer, or changes the peer with this key. Another node with the same id keeps its role, but not the id.
-    pub fn set_peer(&mut self, peer: Record) {
+    pub(crate) fn set_peer(&mut self, peer: Record) {
         self.0
             .retain(|it| it.kind == TOKEN || !it.has_key(peer.key()));
         for other in &mut self.0 {
@@ -179,7 +179,7 @@ impl Admission {
 
     /// Removes the roles and the tokens of a peer. Returns whether it had roles according
     /// to these records.
-    pub fn remove(&mut self, peer: Record) -> bool {
+    pub(crate) fn remove(&mut self, peer: Record) -> bool {
         let known = self.is_removed(peer.key());
         self.0
             .retain(|it| it.kind != PEER || !it.has_key(peer.key()));
@@ -234,13 +234,13 @@ impl Admission {
 impl Record {
     /// Creates a record for the peer or token with this key.
     #[must_use]
-    pub fn new(key: &str) -> Self {
+    pub(crate) fn new(key: &str) -> Self {
         Self::default().with("key", key.to_lowercase())
     }
 
     /// Sets a field. An empty value removes the field.
     #[must_use]
-    pub fn with(mut self, name: &str, value: impl ToString) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: impl ToString) -> Self {
         self.set(name, value.to_string());
         self
     }
@@ -260,44 +260,44 @@ impl Record {
 
     /// Returns a field.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(String::as_str)
     }
 
     /// Returns the key of the peer or of the token, in hexadecimal digits.
     #[must_use]
-    pub fn key(&self) -> &str {
+    pub(crate) fn key(&self) -> &str {
         self.get("key").unwrap_or_default()
     }
 
     /// Returns whether this is the key of the peer or of the token.
     #[must_use]
-    pub fn has_key(&self, key: &str) -> bool {
+    pub(crate) fn has_key(&self, key: &str) -> bool {
         self.key().eq_ignore_ascii_case(key)
     }
 
     /// Returns the name of the peer, for people and the log.
     #[must_use]
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.get("name").unwrap_or_else(|| self.key())
     }
 
     /// Returns the id, if the record belongs to a node.
     #[must_use]
-    pub fn id(&self) -> Option<u64> {
+    pub(crate) fn id(&self) -> Option<u64> {
         self.get("id")?.parse().ok()
     }
 
     /// Returns the role. A role of a later release is `None`.
     #[must_use]
-    pub fn role(&self) -> Option<Role> {
+    pub(crate) fn role(&self) -> Option<Role> {
         let name = self.get("role")?;
         Role::ALL.into_iter().find(|role| role.name() == name)
     }
 
     /// Returns the time at which a token expires, in seconds since 1970.
     #[must_use]
-    pub fn expires(&self) -> u64 {
+    pub(crate) fn expires(&self) -> u64 {
         let seconds = self.get("expires").and_then(|it| it.parse().ok());
         seconds.unwrap_or_default()
     }

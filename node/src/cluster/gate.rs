@@ -34,7 +34,7 @@ use crate::{Failure, quoted::quoted};
 /// A caller with the key of a join token may call `Join`. It counts as a guest in the limits of the server. All other unknown callers are
 /// denied and disconnected, so that an invalid token costs the server no more than any unknown caller.
 #[derive(Clone, Debug)]
-pub struct Gate(Arc<Inner>);
+pub(crate) struct Gate(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -63,7 +63,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns the mistakes in the file.
-    pub fn open(file: &Path, policy: Policy) -> Result<Self, Failure> {
+    pub(crate) fn open(file: &Path, policy: Policy) -> Result<Self, Failure> {
         let (text, peers) = read(file)?;
         Ok(Self(Arc::new(Inner {
             access: Access::new(peers.clone(), policy),
@@ -78,7 +78,7 @@ impl Gate {
 
     /// Returns the roles for operations that are not calls.
     #[must_use]
-    pub fn access(&self) -> &Access {
+    pub(crate) fn access(&self) -> &Access {
         &self.0.access
     }
 
@@ -87,7 +87,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns the mistakes in the file.
-    pub fn check(file: &Path) -> Result<String, Failure> {
+    pub(crate) fn check(file: &Path) -> Result<String, Failure> {
         read(file).map(|(text, _)| text)
     }
 
@@ -96,7 +96,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns an error if no peer would have a role. The previous roles stay valid.
-    pub fn set_file(&self, text: String) -> Result<(), Failure> {
+    pub(crate) fn set_file(&self, text: String) -> Result<(), Failure> {
         self.change(|roles| roles.file = text)
     }
 
@@ -105,7 +105,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns an error if no peer would have a role. The previous roles stay valid.
-    pub fn set_admission(&self, admission: Admission) -> Result<(), Failure> {
+    pub(crate) fn set_admission(&self, admission: Admission) -> Result<(), Failure> {
         self.change(|roles| roles.admission = admission)
     }
 
@@ -114,7 +114,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns an error if the roles are not valid.
-    pub fn introduce(&self, id: u64, key: &str) -> Result<()> {
+    pub(crate) fn introduce(&self, id: u64, key: &str) -> Result<()> {
         let node = Record::new(key).with("name", format!("node-{id}"));
         let node = node.with("role", Role::Node).with("id", id);
         self.change(|roles| {
@@ -140,7 +140,7 @@ impl Gate {
 
     /// Returns whether nodes have a role only because of [`introduce`](Self::introduce).
     #[must_use]
-    pub fn has_introduced(&self) -> bool {
+    pub(crate) fn has_introduced(&self) -> bool {
         let roles = self.sources();
         !roles.introduced.is_empty()
     }
@@ -151,7 +151,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns an error if the roles are not valid.
-    pub fn retain(&self, is_member: impl Fn(u64, &str) -> bool) -> Result<Vec<u64>> {
+    pub(crate) fn retain(&self, is_member: impl Fn(u64, &str) -> bool) -> Result<Vec<u64>> {
         let mut strangers = Vec::new();
         self.change(|roles| {
             roles.returned = None;
@@ -292,14 +292,15 @@ impl Gate {
     /// # Errors
     ///
     /// Returns an error if the access file is invalid.
-    pub fn text(&self) -> Result<String, Failure> {
+    #[cfg(test)]
+    fn text(&self) -> Result<String, Failure> {
         let roles = self.sources();
         roles.merged(true)
     }
 
     /// Returns the public key of a caller if it is the key of a token, or has joined with a token.
     #[must_use]
-    pub fn token(&self, peer: &Peer) -> Option<String> {
+    pub(crate) fn token(&self, peer: &Peer) -> Option<String> {
         let Peer::Key(key) = peer else {
             return None;
         };
@@ -428,7 +429,7 @@ impl Layer for Gate {
 
 /// Dispatch that requires a role for each call, except for calls of `Join` with a token and of `Removal`.
 #[derive(Clone, Debug)]
-pub struct Gated<D> {
+pub(crate) struct Gated<D> {
     guarded: Guarded<Arc<D>>,
     inner: Arc<D>,
     gate: Gate,
@@ -494,5 +495,34 @@ mod tests {
         admission.set_peer(peer(1, 7));
         admission.set_peer(peer(4, 8).with("role", "role of a later release"));
         assert_eq!(roles(&file, admission), [ada(), None, node("node-2"), None]);
+    }
+
+    #[test]
+    fn introduced_nodes_keep_their_role_only_as_members() {
+        let key = |byte: u8| format!("{byte:02x}").repeat(32);
+        let folder = blixard_harness::folder::Folder::new("gate");
+        let file = folder.path().join("roles.toml");
+        let admin = format!("[peers.ada]\nkey = '{}'\nroles = ['admin']", key(1));
+        std::fs::write(&file, admin).unwrap();
+        let gate = Gate::open(&file, Policy::new()).unwrap();
+        let known = || {
+            let text = gate.text().unwrap();
+            [4, 5].map(|it| text.contains(&key(it)))
+        };
+        gate.introduce(4, &key(4)).unwrap();
+        gate.introduce(5, &key(5)).unwrap();
+        assert_eq!((known(), gate.has_introduced()), ([true, true], true));
+        assert_eq!(gate.retain(|id, _| id == 4).unwrap(), [5]);
+        assert_eq!((known(), gate.has_introduced()), ([true, false], true));
+
+        // From now on, the node has its role from the cluster, which can also remove it.
+        let mut admission = Admission::default();
+        let node = Record::new(&key(4)).with("id", 4);
+        admission.set_peer(node.with("role", "node"));
+        gate.set_admission(admission).unwrap();
+        assert!(gate.retain(|_, _| true).unwrap().is_empty());
+        assert_eq!((known(), gate.has_introduced()), ([true, false], false));
+        gate.set_admission(Admission::default()).unwrap();
+        assert_eq!(known(), [false, false]);
     }
 }

@@ -1,12 +1,12 @@
 //! The members of the cluster as a running node sees them: admission, roles and connections.
 
-pub mod admission;
+pub(crate) mod admission;
 pub(crate) mod admission_store;
 mod departure;
 pub mod dialler;
 pub(crate) mod directory;
 pub(crate) mod enter;
-pub mod gate;
+pub(crate) mod gate;
 pub(crate) mod host;
 pub(crate) mod introduce;
 pub(crate) mod peers;

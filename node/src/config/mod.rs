@@ -7,9 +7,8 @@ mod rebinding;
 mod settings;
 
 pub(crate) use file::ConfigFile;
-pub use provider::ProviderSettings;
 pub(crate) use rebinding::PageSettings;
+pub(crate) use settings::ImageSettings;
+pub(crate) use settings::VmSettings;
 pub(crate) use settings::over_both;
-pub use settings::{
-    Carry, ImageSettings, MemberSettings, NodeConfig, NodeSettings, RaftSettings, VmSettings,
-};
+pub use settings::{MemberSettings, NodeConfig, NodeSettings};

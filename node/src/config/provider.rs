@@ -9,7 +9,7 @@ use serde::Deserialize;
 /// Node from which images may be fetched.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ProviderSettings {
+pub(crate) struct ProviderSettings {
     /// Public key of the node.
     pub key: EndpointId,
     /// Addresses of the node for iroh. Without addresses and relay, they are looked up by the key.

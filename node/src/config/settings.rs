@@ -34,11 +34,11 @@ pub struct NodeConfig {
     /// Members of the cluster, including this node.
     pub members: Vec<MemberSettings>,
     /// Settings of the communication between members.
-    pub raft: RaftSettings,
+    pub(crate) raft: RaftSettings,
     /// Settings of the machine service. If missing, the node does not run machines.
-    pub vm: Option<VmSettings>,
+    pub(crate) vm: Option<VmSettings>,
     /// Settings of the image service. If missing, the node does not offer images.
-    pub images: Option<ImageSettings>,
+    pub(crate) images: Option<ImageSettings>,
 }
 
 /// Settings of a node itself.
@@ -78,7 +78,7 @@ pub struct MemberSettings {
 /// Settings of the communication between members.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RaftSettings {
+pub(crate) struct RaftSettings {
     /// Name of the cluster.
     pub cluster: String,
     /// Transport for calls to other members: `grpc`, `iroh` or `dual`. It is read again on SIGHUP.
@@ -91,7 +91,7 @@ pub struct RaftSettings {
 /// Transport for calls to other members.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Carry {
+pub(crate) enum Carry {
     /// gRPC with mutual TLS.
     Grpc,
     /// iroh.
@@ -114,7 +114,7 @@ impl From<Carry> for Mode {
 /// Settings of the machine service.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct VmSettings {
+pub(crate) struct VmSettings {
     /// QEMU binary, as a name or a path. The default is `qemu-system-x86_64`.
     #[serde(default = "binary")]
     pub binary: PathBuf,
@@ -137,7 +137,7 @@ pub struct VmSettings {
 /// Settings of the image service.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ImageSettings {
+pub(crate) struct ImageSettings {
     /// Folder with the files that may be shared.
     pub shared: PathBuf,
     /// Maximum disk space for fetched images, in bytes. The default is 64 GiB.

@@ -8,10 +8,8 @@ use std::{
 };
 
 use blixard_rpc::{Result, Status, Streaming};
-use blixard_services::{
-    data_folder::overlays_in,
-    vm::{VmHost, VmState, Vms as _, qemu::Qemu},
-};
+use blixard_services::vm::OwnDisk;
+use blixard_services::vm::{Qemu, VmHost, VmState, Vms as _};
 use tokio::fs;
 
 use super::{
@@ -103,7 +101,10 @@ pub(super) async fn restore_disks(
             "{name} was deleted during its restore"
         )));
     }
-    if !overlays_in(&folder).map_err(not_stored)?.is_empty() {
+    if !OwnDisk::overlays_in(&folder)
+        .map_err(not_stored)?
+        .is_empty()
+    {
         return Err(Status::failed_precondition(format!(
             "{name} has disks of its own: delete it first"
         )));
@@ -146,7 +147,7 @@ async fn receive(
             .file
             .strip_suffix(".qcow2")
             .or_else(|| part.file.strip_prefix("file"));
-        if part.file != INTERRUPTED
+        if !Qemu::DISK_MARKS.contains(&part.file.as_str())
             && !stem.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric() || it == '-'))
         {
             return Err(Status::invalid_argument(format!(
@@ -188,8 +189,5 @@ pub(crate) fn remove_drafts(data: &Path) {
 fn not_stored(error: io::Error) -> Status {
     reported("the disks cannot be stored", error)
 }
-
-/// The note beside the disks of a machine that says that the restore of a snapshot has left them inconsistent.
-pub(crate) const INTERRUPTED: &str = "restoring";
 
 const DRAFTS: &str = "disks.new";

@@ -13,7 +13,7 @@ use blixard_services::{
     auth::{Role, redacted},
     loss::Action,
     trash::TrashItem,
-    vm::{Vm, VmHost, qemu::Qemu},
+    vm::{Qemu, Vm, VmHost},
 };
 use openraft::BasicNode;
 use tokio::sync::Mutex;

@@ -24,7 +24,7 @@ pub use api::{
     Move, Placed, Plan, Removal, Report, Traffic, Usage,
 };
 pub(crate) use api::{ControlServer, NAME, policy};
-pub(crate) use disks::{INTERRUPTED, remove_drafts};
+pub(crate) use disks::remove_drafts;
 pub(crate) use holdings::Holdings;
 pub(crate) use host::ControlHost;
 pub(crate) use mover::drive;
@@ -36,7 +36,6 @@ pub(crate) use repair::{
     watch_removal,
 };
 pub(crate) use routing::Routing;
-#[doc(hidden)]
 pub use rules::check_gone;
 pub(crate) use rules::{Recreation, recreation};
 pub(crate) use shared::Shared;

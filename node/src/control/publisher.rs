@@ -7,7 +7,7 @@ use std::{
 };
 
 use blixard_rpc::{Code, Context, Result, Status};
-use blixard_services::vm::{Change, Hardware, MigrationPhase, Vm, VmHost, Vms, qemu::Qemu};
+use blixard_services::vm::{Change, Hardware, MigrationPhase, Qemu, Vm, VmHost, Vms};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{

@@ -8,8 +8,8 @@ use std::{
 };
 
 use blixard_services::{
-    redb_recovery,
-    redb_stamp::{self, Format},
+    private_files,
+    redb_stamp::{Format, Stamp},
 };
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
 use serde::{Serialize, de::DeserializeOwned};
@@ -96,15 +96,15 @@ impl DataFolder {
         let log_file = DatabaseFile::open(&log_path, log_found != Found::Complete, space)?;
         let log = remedy.database(&log_path, log_file.clone(), cache_bytes)?;
         // Checked first, because another format may have another content.
-        let format = if redb_stamp::has_first_format(&log)? {
+        let format = if Stamp(&log).has_first_format()? {
             FORMAT
         } else {
             SECOND_FORMAT
         };
-        redb_stamp::stamp(&log, &log_path, format, None)?;
+        Stamp(&log).write(&log_path, format, None)?;
         let identity = remedy.checked(&log_path, || identify(&log, &log_path, folder, member))?;
         let owner = identity.store.to_string();
-        redb_stamp::stamp(&log, &log_path, format, Some(&owner))?;
+        Stamp(&log).write(&log_path, format, Some(&owner))?;
         let (purged, is_used) = remedy.checked(&log_path, || read_log(&log))?;
 
         let state_found = Found::at(&state_path)?;
@@ -113,14 +113,14 @@ impl DataFolder {
         }
         let state_file = DatabaseFile::open(&state_path, state_found != Found::Complete, space)?;
         let state = remedy.database(&state_path, state_file.clone(), cache_bytes)?;
-        redb_stamp::stamp(&state, &state_path, FORMAT, None)?;
-        if let Some(other) = redb_stamp::owner(&state)?
+        Stamp(&state).write(&state_path, FORMAT, None)?;
+        if let Some(other) = Stamp(&state).owner()?
             && other != owner
         {
             let problem = format!("and {} belong to different members", log_path.display());
             return Err(remedy.refuse(&state_path, &problem));
         }
-        redb_stamp::stamp(&state, &state_path, FORMAT, Some(&owner))?;
+        Stamp(&state).write(&state_path, FORMAT, Some(&owner))?;
         let (applied, _) = remedy.checked(&state_path, || stored_progress(&state))?;
 
         let (snapshot, damaged) = snapshots.check(applied, &remedy)?;
@@ -151,7 +151,7 @@ impl DataFolder {
     pub(super) fn accept(&self) -> io::Result<Mark> {
         for (path, file) in &self.files {
             // Fails if the file belongs to another user. That user has then chosen who can access it.
-            let _ = redb_recovery::restrict(path);
+            let _ = private_files::restrict(path);
             file.accept()?;
             // Makes the names of new files durable.
             sync_folder_of(path)?;
@@ -276,7 +276,7 @@ enum Found {
 impl Found {
     fn at(path: &Path) -> io::Result<Self> {
         match fs::File::open(path) {
-            Ok(file) if redb_recovery::is_incomplete(&file)? => Ok(Self::Incomplete),
+            Ok(file) if private_files::is_incomplete(&file)? => Ok(Self::Incomplete),
             Ok(_) => Ok(Self::Complete),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::Missing),
             Err(error) => Err(io::Error::new(

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use blixard_services::redb_stamp::{self, Format};
+use blixard_services::redb_stamp::{Format, Stamp};
 use openraft::RaftTypeConfig;
 use redb::{Database, ReadableTable as _};
 
@@ -103,7 +103,7 @@ pub(super) fn migrate<C: RaftTypeConfig>(
     }
     drop(log);
     writing.commit().map_err(broken)?;
-    redb_stamp::stamp(database, path, SECOND_FORMAT, None)
+    Stamp(database).write(path, SECOND_FORMAT, None)
 }
 
 /// Format of a log whose commands are in CBOR.

@@ -58,7 +58,7 @@ pub use open::{Durability, StoreOptions, open};
 #[cfg(not(feature = "testing"))]
 pub use openraft::impls::TokioRuntime as Runtime;
 pub use recover::{Recovery, recover};
-pub use restore::{members_in, restore};
+pub use restore::restore;
 #[cfg(feature = "testing")]
 pub use runtime::Runtime;
 pub use snapshot_data::SnapshotData;

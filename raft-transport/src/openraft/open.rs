@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use blixard_services::{redb_recovery, redb_stamp};
+use blixard_services::{private_files, redb_stamp::Stamp};
 use redb::{Database, backends::InMemoryBackend};
 
 use super::{
@@ -98,7 +98,7 @@ pub(super) fn open_within<M: Machine>(
     options: &StoreOptions,
     patience: Duration,
 ) -> io::Result<(LogStore<Types<M>>, StateStore<M>)> {
-    redb_recovery::own_folder(folder)?;
+    private_files::own_folder(folder)?;
     let space = Space::default();
     let mut snapshot = None;
     let (log, state, identity, mark) = if options.durability == Durability::Memory {
@@ -133,7 +133,7 @@ pub(super) fn open_within<M: Machine>(
         (opened.log, opened.state, opened.identity, Some(mark))
     };
     let force = options.durability == Durability::Fsync;
-    if redb_stamp::has_first_format(&log)? {
+    if Stamp(&log).has_first_format()? {
         migrate::<Types<M>>(&log, &folder.join("log.redb"), snapshot)?;
     }
     let mut log = LogStore::new(log, identity, mark, &space, force)?;

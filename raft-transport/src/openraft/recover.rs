@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use blixard_services::redb_stamp;
+use blixard_services::redb_stamp::Stamp;
 use openraft::{BasicNode, EntryPayload};
 use redb::{Database, ReadableDatabase, ReadableTable};
 
@@ -177,8 +177,8 @@ impl Recovery {
         // Files without an owner belong to the folder in which they are found. The state is written first, so that the folder can be opened
         // after a crash at any time.
         self.folder.files.reverse();
-        redb_stamp::disown(&self.folder.state)?;
-        redb_stamp::disown(&self.folder.log)?;
+        Stamp(&self.folder.state).disown()?;
+        Stamp(&self.folder.log).disown()?;
         let writing = self.folder.log.begin_write().map_err(broken)?;
         {
             let mut log = writing.open_table(LOG).map_err(broken)?;

@@ -1,13 +1,11 @@
 //! [`restore`]: creates the data folder of a new cluster from a snapshot.
 
 use std::{
-    collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
 };
 
 use super::{
-    format::{Part, engine},
     machine::Machine,
     member_info::MemberInfo,
     open::{StoreOptions, open},
@@ -57,17 +55,6 @@ pub fn restore<M: Machine>(
     let store = inspect::<M>(&draft.0, *id, info)?.finish()?;
     put_in_place(&draft.0, folder)?;
     Ok(store)
-}
-
-/// Returns the members that the cluster had at the time of a snapshot.
-///
-/// # Errors
-///
-/// Returns an error if the file is not a snapshot.
-pub fn members_in(snapshot: &SnapshotFile) -> io::Result<BTreeMap<u64, MemberInfo>> {
-    let Part::<engine::SnapshotMeta>(meta) = snapshot.meta()?;
-    let members = meta.last_membership.nodes();
-    Ok(members.map(|(id, node)| (*id, node.into())).collect())
 }
 
 /// Folder that is deleted on drop, unless it was renamed.

@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
 };
 
-use blixard_services::{paced_file::PacedFile, redb_recovery};
+use blixard_services::{paced_file::PacedFile, private_files};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Snapshot in a file. The file stays readable as long as a clone of this value exists, even after a newer snapshot has replaced it.
@@ -139,7 +139,7 @@ impl SnapshotFile {
             }
             fs::remove_file(path)?;
         }
-        let mut copy = PacedFile::new(redb_recovery::create_file(path)?);
+        let mut copy = PacedFile::new(private_files::create_file(path)?);
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut offset = 0;
         loop {
@@ -208,7 +208,7 @@ pub(super) struct SnapshotWriter {
 
 impl SnapshotWriter {
     pub(super) fn create(temporary: PathBuf, meta: &impl Serialize) -> io::Result<Self> {
-        let file = PacedFile::new(redb_recovery::create_file(&temporary)?);
+        let file = PacedFile::new(private_files::create_file(&temporary)?);
         let temporary = TemporaryFile(Some(temporary));
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
         Ok(Self {

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use blixard_services::redb_recovery;
+use blixard_services::private_files;
 use futures_util::{Stream, StreamExt};
 use openraft::{
     EntryPayload, RaftSnapshotBuilder, StoredMembership,
@@ -89,7 +89,7 @@ impl<M: Machine> StateStore<M> {
         space: &Space,
         refused: Refused<engine::LogId>,
     ) -> io::Result<Self> {
-        redb_recovery::own_folder(&snapshots)?;
+        private_files::own_folder(&snapshots)?;
         // Deletes incomplete snapshots of an earlier run.
         for entry in fs::read_dir(&snapshots)? {
             let path = entry?.path();

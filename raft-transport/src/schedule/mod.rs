@@ -1,5 +1,5 @@
 //! Decisions about what is sent, and when. Nothing in this folder reads a clock or a socket: callers pass the time as an argument.
-//! `tests/simulation.rs` therefore runs lanes through thousands of random scenarios with fixed seeds.
+//! `rpc/tests/simulation.rs` therefore runs lanes through thousands of random scenarios with fixed seeds.
 
 mod batch;
 mod heartbeats;

@@ -12,9 +12,9 @@ use std::{
 
 use blixard_rpc::{Result, Status, status::OneLine};
 use blixard_services::{
-    paced_file::SYNC_BYTES,
+    paced_file::PacedFile,
+    private_files,
     raft::{RaftMessage, SnapshotBegin, SnapshotChunk, SnapshotEnd},
-    redb_recovery,
 };
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
@@ -85,7 +85,7 @@ impl IncomingSnapshot {
         let path = directory.new_path(config, from)?;
         let making = spawn_blocking(move || {
             path.parent()
-                .map_or(Ok(()), redb_recovery::create_folder)
+                .map_or(Ok(()), private_files::create_folder)
                 .and_then(|()| TemporaryFile::create(path.clone()))
                 .map_err(|error| cannot("create", &path, &error))
         });
@@ -201,7 +201,7 @@ impl ReceivedData {
                 file.write_all(piece)
             })?;
             // At short intervals, as in `PacedFile`.
-            if self.offset.is_multiple_of(SYNC_BYTES as u64) {
+            if self.offset.is_multiple_of(PacedFile::SYNC_BYTES as u64) {
                 file.sync_data()?;
             }
             Ok(())

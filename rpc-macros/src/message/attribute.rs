@@ -195,7 +195,7 @@ fn converters(input: &DeriveInput) -> Vec<TokenStream> {
         done.push((key, functions));
         Some(quote! {
             #(#cfgs)*
-            impl #parameters ::blixard_rpc::codegen::convert::Convert<#ty> for #own #arguments #clause {
+            impl #parameters ::blixard_rpc::codegen::Convert<#ty> for #own #arguments #clause {
                 type Sent = #sent;
                 fn to(value: &#ty) -> #sent {
                     #to(value)

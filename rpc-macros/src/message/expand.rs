@@ -16,12 +16,15 @@ use super::{
 /// Generates the complete expansion of the derive.
 pub(super) fn expand(message: &Message) -> TokenStream {
     let target = &message.target;
-    let whole = match &message.kind {
-        Kind::Struct(_) | Kind::Oneof { .. } => quote!(__message),
-        Kind::Enum { .. } | Kind::Newtype { .. } => quote!(__single),
+    let way = match &message.kind {
+        Kind::Struct(_) | Kind::Oneof { .. } => quote!(FIELDS),
+        Kind::Enum { .. } | Kind::Newtype { .. } => quote!(PLAIN),
     };
     let beside = message.is_beside.then(|| quote!(@beside));
-    value(message, &quote!(::blixard_rpc::#whole!(#beside #target);))
+    value(
+        message,
+        &quote!(::blixard_rpc::__message!(#beside #way: #target);),
+    )
 }
 
 /// Generates the code that makes the type a value in other messages, followed by `more`.
@@ -129,7 +132,7 @@ fn expand_oneof(
             }
 
             fn take_fields(input: &mut __rpc::Input<'_>) -> __rpc::Result<Self, __rpc::DecodeError> {
-                match __rpc::take_choice(input)? {
+                match __rpc::Choice::take_choice(input)? {
                     ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
                     ::core::option::Option::None => #none,
                 }
@@ -137,7 +140,7 @@ fn expand_oneof(
 
             #[inline]
             fn merge_fields(&mut self, input: &mut __rpc::Input<'_>) -> __rpc::Result<(), __rpc::DecodeError> {
-                __rpc::merge_choice(self, input)
+                __rpc::Choice::merge_choice(self, input)
             }
         }
 
@@ -151,7 +154,7 @@ fn expand_oneof(
                 let field;
                 let taken = match tag {
                     #(#takes)*
-                    _ => return __rpc::unchanged(input.skip(tag, wire)),
+                    _ => return __rpc::Choice::unchanged(input.skip(tag, wire)),
                 };
                 taken.map_err(|error| error.within(#type_name, field))
             }
@@ -173,7 +176,7 @@ fn put_variant(variant: &Variant) -> TokenStream {
             quote!(#path(f0) => #put(f0, #tag, out),)
         }
         Payload::Fields { .. } => {
-            quote!(#path { .. } => __rpc::put_nested(#tag, out, |out| __rpc::record::put::<#tag, _>(self, out)),)
+            quote!(#path { .. } => __rpc::record::Variant::<#tag>::put(self, out),)
         }
     }
 }
@@ -189,13 +192,13 @@ fn take_variant(variant: &Variant) -> TokenStream {
             let [take, merge] = ["take_field", "merge_field"].map(|it| trait_function(ty, by, it));
             quote! {
                 match old {
-                    ::core::option::Option::Some(#path(f0)) => __rpc::unchanged(#merge(f0, wire, input)),
+                    ::core::option::Option::Some(#path(f0)) => __rpc::Choice::unchanged(#merge(f0, wire, input)),
                     _ => #take(wire, input).map(|f0| ::core::option::Option::Some(#path(f0))),
                 }
             }
         }
         Payload::Fields { .. } => quote! {
-            __rpc::record::take_variant::<#tag, _>(match old { ::core::option::Option::Some(#path { .. }) => old, _ => ::core::option::Option::None }, wire, input)
+            __rpc::record::Variant::<#tag>::take(match old { ::core::option::Option::Some(#path { .. }) => old, _ => ::core::option::Option::None }, wire, input)
         },
     };
     let field = snake(&variant.ident);

@@ -74,7 +74,7 @@ fn of_variants(
     let position = |ident| variants.iter().take_while(|it| it.0 != ident).count();
     let former_names = former_names(allowed.iter().map(|(ident, it)| (position(*ident), *it)));
     let former_names = (!former_names.is_empty())
-        .then(|| quote!(const FORMER_NAMES: __rpc::serial::FormerNames = &[#(#former_names),*];));
+        .then(|| quote!(const FORMER_NAMES: &'static [(&'static ::core::primitive::str, ::core::primitive::usize)] = &[#(#former_names),*];));
     let unknown =
         unknown.map(|it| quote!(fn unknown() -> ::core::option::Option<Self> { ::core::option::Option::Some(#it) }));
     let type_name = name(&message.ident);
@@ -99,8 +99,8 @@ fn of_variants(
             Payload::Fields { .. } => {
                 let tag = Literal::u32_unsuffixed(*tag);
                 (
-                    quote!(#path { .. } => __rpc::record::write_variant::<#tag, _, _>(self, #position, #name, __out)),
-                    quote!(__rpc::record::read_variant::<#tag, _, _>(__input)),
+                    quote!(#path { .. } => __rpc::record::Variant::<#tag>::write(self, #position, #name, __out)),
+                    quote!(__rpc::record::Variant::<#tag>::read(__input)),
                 )
             }
         };
@@ -111,12 +111,12 @@ fn of_variants(
         .map(|it| message.target.implement(quote!(__rpc::serial::#it)));
     quote! {
         #serial {
-            fn write<__S: __rpc::serde::Serializer>(&self, __out: __S) -> __rpc::serial::Written<__S> {
+            fn write<__S: __rpc::serde::Serializer>(&self, __out: __S) -> __rpc::Result<__S::Ok, __S::Error> {
                 match self { #(#writes,)* }
             }
 
             fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(__input: __D) -> __rpc::Result<Self, __D::Error> {
-                __rpc::serial::variants(__input, #type_name)
+                __rpc::serial::Variants::read_enum(__input, #type_name)
             }
         }
 
@@ -130,7 +130,7 @@ fn of_variants(
             fn variant<'__de, __A: __rpc::serde::de::VariantAccess<'__de>>(__position: ::core::primitive::usize, __input: __A) -> __rpc::Result<Self, __A::Error> {
                 match __position {
                     #(#reads,)*
-                    _ => __rpc::serial::unknown_variant(#type_name),
+                    _ => __rpc::serial::Variants::no_variant(#type_name),
                 }
             }
         }

@@ -159,7 +159,7 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
                 <#detail as __rpc::Message>::describe(schema)
             }
             fn from_status(status: __rpc::Status) -> Self {
-                match (status.code(), __rpc::sent_variant::<Self, #detail>(&status)) {
+                match (status.code(), <#detail as __rpc::ErrorMessage>::sent_in::<Self>(&status)) {
                     #(#from_detail,)*
                     _ => Self::#other_statuses(::core::convert::Into::into(status)),
                 }
@@ -171,9 +171,9 @@ fn conversions(error: &RpcError, gated: Option<&TokenStream>) -> TokenStream {
                 let text = #text;
                 let (code, printed, detail) = match error {
                     #(#to_detail,)*
-                    #ident::#other_statuses(status) => return __rpc::other_status::<#detail>(::core::convert::Into::into(status)),
+                    #ident::#other_statuses(status) => return <#detail as __rpc::ErrorMessage>::other_status(::core::convert::Into::into(status)),
                 };
-                __rpc::with_variant(printed.status(code, text), &detail)
+                __rpc::ErrorMessage::add_to(&detail, printed.status(code, text))
             }
         }
     }

@@ -11,39 +11,6 @@ use crate::{
     proto::{Describe, Schema},
 };
 
-/// Creates the descriptor of a service. `methods` must come from the function [`methods`].
-#[must_use]
-pub const fn service(
-    name: &'static str,
-    docs: &'static str,
-    methods: &'static [MethodDescriptor],
-) -> ServiceDescriptor {
-    ServiceDescriptor {
-        name,
-        docs,
-        methods,
-        deprecated: false,
-        file_descriptor_set: None,
-        compute_fingerprint: fingerprint,
-        cache: Cache::new(),
-    }
-}
-
-/// Sets the index and the service of each method.
-#[must_use]
-pub const fn methods<const N: usize>(
-    service: fn() -> &'static ServiceDescriptor,
-    mut methods: [MethodDescriptor; N],
-) -> [MethodDescriptor; N] {
-    let mut index = 0;
-    while index < N {
-        methods[index].index = index;
-        methods[index].service = service;
-        index += 1;
-    }
-    methods
-}
-
 /// The type of the requests or of the responses of a method. `E` names the error enums that accompany responses.
 #[derive(Debug)]
 pub struct Part<E = ((), ())> {
@@ -79,20 +46,6 @@ impl<T: Whole<WAY>, const WAY: u8, E: MaybeDetailed, E2: MaybeDetailed> Transfer
     };
 }
 
-/// Lets the compiler infer the errors of a response from constants of `TraitProbe`.
-#[must_use]
-pub const fn with_errors<E, E2>(
-    _: PhantomData<E>,
-    _: PhantomData<E2>,
-    response: Part<(E, E2)>,
-) -> Part {
-    Part {
-        coding: response.coding,
-        describe: response.describe,
-        errors: PhantomData,
-    }
-}
-
 // Not generic, so that user crates do not compile it for each type.
 fn add_errors(schema: &mut Schema, errors: [Option<ErrorDetail>; 2]) {
     let errors = errors.into_iter().flatten();
@@ -101,25 +54,37 @@ fn add_errors(schema: &mut Schema, errors: [Option<ErrorDetail>; 2]) {
         .extend(errors.map(|it| (it.package, it.describe)));
 }
 
-/// Creates the descriptor of a one-way method, which has no response.
-#[must_use]
-pub const fn oneway(path: &'static str, sent: Part) -> MethodDescriptor {
-    MethodDescriptor {
-        oneway: true,
-        ..method(
-            path,
-            Shape::Unary,
-            sent,
-            <() as Transferable<MESSAGE>>::PART,
-        )
-    }
-}
-
 /// The request and the response of a method.
 #[derive(Debug)]
-pub struct Parts(pub Part, pub Part);
+pub struct Parts(pub(crate) Part, pub(crate) Part);
 
 impl Parts {
+    /// Combines both parts. The compiler infers the errors of the response from two constants of `TraitProbe`.
+    #[must_use]
+    pub const fn new<E, E2>(
+        request: Part,
+        _: PhantomData<E>,
+        _: PhantomData<E2>,
+        response: Part<(E, E2)>,
+    ) -> Self {
+        let response = Part {
+            coding: response.coding,
+            describe: response.describe,
+            errors: PhantomData,
+        };
+        Self(request, response)
+    }
+
+    /// Creates the descriptor of a one-way method, which has no response.
+    #[must_use]
+    pub const fn oneway(path: &'static str, request: Part) -> MethodDescriptor {
+        let response = <() as Transferable<MESSAGE>>::PART;
+        MethodDescriptor {
+            oneway: true,
+            ..method(path, Shape::Unary, request, response)
+        }
+    }
+
     /// Creates the descriptor of the method.
     #[must_use]
     pub const fn method(self, path: &'static str, shape: Shape) -> MethodDescriptor {
@@ -156,6 +121,25 @@ const fn method(
 }
 
 impl ServiceDescriptor {
+    /// Creates the descriptor of a service. `methods` must come from [`MethodDescriptor::all_of`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        docs: &'static str,
+        methods: &'static [MethodDescriptor],
+    ) -> Self {
+        Self {
+            name,
+            docs,
+            methods,
+            deprecated: false,
+            file_descriptor_set: None,
+            compute_fingerprint: fingerprint,
+            cache: Cache::new(),
+        }
+    }
+
     /// Sets the value of `#[iroh_service(file_descriptor_set = ..)]`.
     #[doc(hidden)]
     #[must_use]
@@ -174,6 +158,22 @@ impl ServiceDescriptor {
 }
 
 impl MethodDescriptor {
+    /// Sets the index and the service of each method.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn all_of<const N: usize>(
+        service: fn() -> &'static ServiceDescriptor,
+        mut methods: [Self; N],
+    ) -> [Self; N] {
+        let mut index = 0;
+        while index < N {
+            methods[index].index = index;
+            methods[index].service = service;
+            index += 1;
+        }
+        methods
+    }
+
     /// Sets the doc comment.
     #[doc(hidden)]
     #[must_use]
@@ -247,8 +247,8 @@ impl MethodDescriptor {
     }
 }
 
-/// Placeholder service of a method that was not yet passed to [`methods`]. Generated code never exposes such a method.
+/// Placeholder service of a method that was not yet passed to [`MethodDescriptor::all_of`]. Generated code never exposes such a method.
 fn nowhere() -> &'static ServiceDescriptor {
-    static NOWHERE: ServiceDescriptor = service("", "", &[]);
+    static NOWHERE: ServiceDescriptor = ServiceDescriptor::new("", "", &[]);
     &NOWHERE
 }

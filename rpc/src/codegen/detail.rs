@@ -31,11 +31,45 @@ pub trait ErrorMessage: Message {
 
     /// Returns the name of the variant, and the format string of its message.
     fn variant(&self) -> (&'static str, &'static str);
+
+    /// Adds the variant to its status, with its label.
+    #[must_use]
+    fn add_to(&self, status: Status) -> Status {
+        with_detail(status, Self::TYPE_URL, self).with_label(variant_of(self).label())
+    }
+
+    /// Returns the variant in a status, if the enum `E` or a compatible version of it has written the detail.
+    #[must_use]
+    fn sent_in<E: 'static>(status: &Status) -> Option<Self> {
+        let is_declared = status.is_returned_as::<E>();
+        let detail = detail(status, Self::TYPE_URL)?;
+        // Servers of other frameworks send no label.
+        let is_sent = status
+            .label()
+            .is_none_or(|label| variant_of(&detail).reads(label, is_declared));
+        is_sent.then_some(detail)
+    }
+
+    /// Returns the status in the `#[rpc(status)]` variant of the error. Removes a detail of another type with the same name, which a
+    /// receiver that reads no labels would take for one of the other variants.
+    #[must_use]
+    fn other_status(status: Status) -> Status {
+        let is_foreign = match status.detail_type(Self::TYPE_URL) {
+            Some(of) => of != TypeId::of::<Self>(),
+            // The status of another call is passed on. A variant that only newer peers know keeps its detail.
+            None => detail::<Self>(&status, Self::TYPE_URL).is_some(),
+        };
+        if is_foreign {
+            status.without_detail(Self::TYPE_URL)
+        } else {
+            status
+        }
+    }
 }
 
 /// Adds `detail` to `status`. A detail that cannot be encoded is omitted: the code and the message remain.
 #[must_use]
-pub(super) fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> Status {
+fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T) -> Status {
     let mut value = BytesMut::new();
     match detail.encode(Codec::Protobuf, &mut value) {
         Ok(()) => status
@@ -51,7 +85,7 @@ pub(super) fn with_detail<T: Message>(status: Status, type_url: &str, detail: &T
 /// Returns the detail with this type. Returns `None` if the status has no such detail, if another type with the same name wrote the detail,
 /// or if a newer version of the type wrote a detail that this version cannot decode.
 #[must_use]
-pub(super) fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
+fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
     if status
         .detail_type(type_url)
         .is_some_and(|it| it != TypeId::of::<T>())
@@ -63,40 +97,6 @@ pub(super) fn detail<T: Message>(status: &Status, type_url: &str) -> Option<T> {
         .iter()
         .find(|detail| detail.type_url == type_url)?;
     Recipient::Caller.decodes(|| T::decode(Codec::Protobuf, detail.value.clone()).ok())
-}
-
-/// Adds the variant of an error to its status, with its label.
-#[must_use]
-pub fn with_variant<T: ErrorMessage>(status: Status, detail: &T) -> Status {
-    with_detail(status, T::TYPE_URL, detail).with_label(variant_of(detail).label())
-}
-
-/// Returns the variant in a status, if the enum `E` or a compatible version of it has written the detail `T`.
-#[must_use]
-pub fn sent_variant<E: 'static, T: ErrorMessage>(status: &Status) -> Option<T> {
-    let is_declared = status.is_returned_as::<E>();
-    let detail = detail(status, T::TYPE_URL)?;
-    // Servers of other frameworks send no label.
-    let is_sent = status
-        .label()
-        .is_none_or(|it| variant_of(&detail).reads(it, is_declared));
-    is_sent.then_some(detail)
-}
-
-/// Returns the status in the `#[rpc(status)]` variant of the error whose detail is `T`. Removes a detail of another type with the same name,
-/// which a receiver that reads no labels would take for one of the other variants.
-#[must_use]
-pub fn other_status<T: ErrorMessage>(status: Status) -> Status {
-    let is_foreign = match status.detail_type(T::TYPE_URL) {
-        Some(of) => of != TypeId::of::<T>(),
-        // The status of another call is passed on. A variant that only newer peers know keeps its detail.
-        None => detail::<T>(&status, T::TYPE_URL).is_some(),
-    };
-    if is_foreign {
-        status.without_detail(T::TYPE_URL)
-    } else {
-        status
-    }
 }
 
 fn variant_of<T: ErrorMessage>(detail: &T) -> ErrorVariant {

@@ -17,10 +17,9 @@ pub use serde;
 
 pub use self::{
     alias::{Borrowed, Returned},
-    describe::{Parts, Transferable, methods, oneway, service, with_errors},
-    detail::{Detailed, ErrorMessage, other_status, sent_variant, with_variant},
+    describe::{Parts, Transferable},
+    detail::{Detailed, ErrorMessage},
     lendable::Lendable,
-    stream_arguments::{unwrap_items, wrap_items},
     trait_probe::{Otherwise, Printed, TraitProbe},
 };
 pub use crate::{
@@ -36,24 +35,21 @@ pub use crate::{
     codec::Codec,
     dispatch::{Channel, Dispatch},
     message::{
-        codec::{Message, decode, encode, other_bytes, variant_bytes},
+        codec::Message,
         lent::{Layout, Lent},
-        single::{decode_single, describe_single, encode_single},
-        whole::{BOXED, MESSAGE},
+        whole::{BOXED, Encode, FIELDS, MESSAGE, Whole},
     },
     method::{MethodDescriptor, Priority, ServiceDescriptor, Shape},
     proto::{
         Choice, DecodeError, FieldInfo, FieldType, Fields, Input, Note, NumberInfo, Numbered,
-        Output, Reserved, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo,
-        VariantPayload, WireType, absent_message, check_number, convert,
-        field::{Plain, describe as describe_value, put_nested},
-        merge_choice, merge_message, numbered, prost_field, put_message, record,
+        Output, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload,
+        WireType,
+        convert::{As, Convert, Converted, Text},
+        prost_field::{One, Prost},
+        record,
         sendable::{NEVER, PLAIN, PRESENT, PROST, SERDE, Sendable, Way},
-        serial, take_choice, take_message, unchanged,
+        serial,
     },
     server::{Server, Service, shape::Call},
     status::error::{Result, Status},
 };
-
-/// Result of a service for one call. The name is short because it occurs in every expansion.
-pub type Answer = Result<Response>;

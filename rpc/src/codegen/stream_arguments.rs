@@ -7,33 +7,31 @@ use crate::{
     status::Status,
 };
 
-/// Puts each item into its variant.
-pub fn wrap_items<T: Send + 'static, Q: Send + 'static, E: Send + 'static>(
-    items: Streaming<T, E>,
-    wrap: fn(T) -> Q,
-) -> Streaming<Q, E> {
-    Streaming::new(items.map(move |item| item.map(wrap)))
-}
+impl<T: Send + 'static, E: CallError> Streaming<T, E> {
+    /// Puts each item into its variant.
+    #[doc(hidden)]
+    pub fn wrap_items<Q: Send + 'static>(self, wrap: fn(T) -> Q) -> Streaming<Q, E> {
+        Streaming::new(self.map(move |item| item.map(wrap)))
+    }
 
-/// Takes the items out of the requests that follow the arguments. Like any stream of a call, the result ends with its first error.
-pub fn unwrap_items<Q: Send + 'static, T: Send + 'static, E: CallError>(
-    requests: Streaming<Q, E>,
-    pick: fn(Q) -> Option<T>,
-) -> Streaming<T, E> {
-    let again = || {
-        Status::invalid_argument(
-            "only the first message of the stream may have the field `arguments`",
-        )
-        .into()
-    };
-    let items = futures_util::stream::unfold(Some(requests), move |requests| async move {
-        let mut requests = requests?;
-        let item = requests
-            .next()
-            .await?
-            .and_then(|it| pick(it).ok_or_else(again));
-        let rest = item.is_ok().then_some(requests);
-        Some((item, rest))
-    });
-    Streaming::new(items.fuse())
+    /// Takes the items out of the requests that follow the arguments. Like any stream of a call, the result ends with its first error.
+    #[doc(hidden)]
+    pub fn unwrap_items<Q: Send + 'static>(self, pick: fn(T) -> Option<Q>) -> Streaming<Q, E> {
+        let again = || {
+            Status::invalid_argument(
+                "only the first message of the stream may have the field `arguments`",
+            )
+            .into()
+        };
+        let items = futures_util::stream::unfold(Some(self), move |requests| async move {
+            let mut requests = requests?;
+            let item = requests
+                .next()
+                .await?
+                .and_then(|it| pick(it).ok_or_else(again));
+            let rest = item.is_ok().then_some(requests);
+            Some((item, rest))
+        });
+        Streaming::new(items.fuse())
+    }
 }

@@ -3,17 +3,17 @@
 use crate::{method::Priority, wire::limits::MAX_PAYLOAD_BYTES};
 
 /// Default limit of a server for the concurrent calls on a connection.
-pub const DEFAULT_MAX_CALLS: u32 = 1024;
+pub(crate) const DEFAULT_MAX_CALLS: u32 = 1024;
 
 /// Maximum number of concurrent calls until the hello announces the server's limit. Even with the
 /// lowest limit, a server tolerates these and the critical calls.
 pub(super) const CALLS_BEFORE_HELLO: usize = 56;
 
 /// Maximum number of lanes that a client opens for calls of one priority while the path loses packets.
-pub const MAX_LANES: usize = 8;
+pub(crate) const MAX_LANES: usize = 8;
 
 /// Maximum number of lanes that a server accepts on one connection: twice as many as a client of this protocol ever opens.
-pub const MAX_LANES_PER_CONNECTION: usize = 2 * MAX_LANES * Priority::ALL.len();
+pub(crate) const MAX_LANES_PER_CONNECTION: usize = 2 * MAX_LANES * Priority::ALL.len();
 
 /// Maximum number of a client's streams for which a server enlarges the receive window of the connection.
 ///
@@ -25,7 +25,7 @@ pub(crate) const MAX_UNREAD_STREAMS: usize = 96;
 /// Maximum number of bytes of partly received large messages per connection. Further large messages wait, and so do their senders.
 ///
 /// A message above the default limit counts as one of that size, in both directions.
-pub const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
+pub(crate) const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
 
 /// Maximum number of bytes of large messages that one side of a connection writes concurrently.
 ///
@@ -38,15 +38,10 @@ pub const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
 /// receiver has begun and cannot complete is still being written. Such messages are within this limit, or they are stalled, and the
 /// connection's window has room for the beginnings of the stalled ones. This limit is smaller than `MAX_INBOUND_BYTES` by one message.
 /// The next message in the receiver's queue therefore gets its share, is read completely, and frees window space for all others.
-pub const MAX_OUTBOUND_BYTES: usize = MAX_INBOUND_BYTES - MAX_PAYLOAD_BYTES;
+pub(crate) const MAX_OUTBOUND_BYTES: usize = MAX_INBOUND_BYTES - MAX_PAYLOAD_BYTES;
 
 /// Maximum number of bytes in the send queue of one lane. Calls wait before they queue further frames.
-pub const MAX_LANE_QUEUE_BYTES: usize = 256 * 1024;
-
-/// Maximum number of bytes that one side of a call on its own stream has queued, not counting large messages.
-///
-/// This covers the head, a batch of small messages and one medium-sized message that wait to be written, and a partly received payload.
-pub const MAX_CALL_QUEUE_BYTES: usize = 4 * UNCOUNTED_BYTES;
+pub(crate) const MAX_LANE_QUEUE_BYTES: usize = 256 * 1024;
 
 /// Maximum size of a payload that does not count towards `MAX_INBOUND_BYTES`. The limit on streams bounds the number of such payloads.
 pub(super) const UNCOUNTED_BYTES: usize = 64 * 1024 + 4;

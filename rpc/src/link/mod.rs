@@ -56,11 +56,9 @@ pub(crate) use drain::drain_begins;
 pub(crate) use io::UNKNOWN_PEER_CODE;
 pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
 #[cfg(feature = "iroh")]
+pub(crate) use limits::DEFAULT_MAX_CALLS;
+#[cfg(feature = "iroh")]
 pub(crate) use limits::MAX_UNREAD_STREAMS;
-pub use limits::{
-    DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES, MAX_LANE_QUEUE_BYTES, MAX_LANES,
-    MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES,
-};
 #[cfg(feature = "iroh")]
 pub(crate) use server::{Direction, ServedPeer, serve_in};
 pub use server::{Limits, serve};
@@ -76,5 +74,5 @@ pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
 #[doc(hidden)]
 pub use {
     crate::agreement::{judge_outline, outline_of},
-    replay::{Replay, replay},
+    replay::replay,
 };

@@ -16,6 +16,7 @@ use crate::wire::{Header, WireError};
 
 /// Result of reading a stream.
 #[derive(Debug)]
+#[allow(unnameable_types, reason = "the fuzz target only reads its fields")]
 pub struct Replay {
     /// Frames in the order in which they were read.
     pub frames: Vec<(Header, Bytes)>,

@@ -1,18 +1,19 @@
 //! Macros for the parts of a message that do not depend on its fields. A generic type is followed by its parameters and their bounds.
 
-/// Implements `Message` for a type that has `Fields` and `Serial`. With `#[inline]`, the compiler generates only the code that is used.
+/// Implements `Message` in a way of `Whole`: `FIELDS`, or `PLAIN` for a type that is a value. With `#[inline]`, the compiler generates only
+/// the code that is used.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __message {
-    (@beside $($target:tt)*) => {
+    (@beside $way:ident: $($target:tt)*) => {
         $crate::__message! {
-            $($target)*;
+            $way: $($target)*;
             fn content_bytes(&self) -> ::core::option::Option<::core::primitive::usize> {
-                $crate::codegen::variant_bytes(self)
+                $crate::codegen::Encode::<{ $crate::codegen::$way }>::content_bytes(self)
             }
         }
     };
-    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])? $(; $($more:tt)*)?) => {
+    ($way:ident: $type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])? $(; $($more:tt)*)?) => {
         impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
             $($($more)*)?
 
@@ -22,7 +23,7 @@ macro_rules! __message {
                 codec: $crate::codegen::Codec,
                 out: &mut $crate::codegen::BytesMut,
             ) -> $crate::codegen::Result<()> {
-                $crate::codegen::encode(self, codec, out)
+                $crate::codegen::Encode::<{ $crate::codegen::$way }>::encode(self, codec, out)
             }
 
             #[inline]
@@ -30,7 +31,7 @@ macro_rules! __message {
                 &self,
                 codec: $crate::codegen::Codec,
             ) -> ::core::option::Option<::core::primitive::usize> {
-                $crate::codegen::other_bytes(self, codec)
+                $crate::codegen::Encode::<{ $crate::codegen::$way }>::other_bytes(self, codec)
             }
 
             #[inline]
@@ -38,12 +39,12 @@ macro_rules! __message {
                 codec: $crate::codegen::Codec,
                 bytes: $crate::codegen::Bytes,
             ) -> $crate::codegen::Result<Self> {
-                $crate::codegen::decode(codec, &bytes)
+                $crate::codegen::Whole::<{ $crate::codegen::$way }>::decode(codec, bytes)
             }
 
             #[inline]
             fn describe(schema: &mut $crate::codegen::Schema) -> $crate::codegen::String {
-                $crate::codegen::describe_value::<Self>(schema)
+                <Self as $crate::codegen::Whole<{ $crate::codegen::$way }>>::describe(schema)
             }
         }
     };
@@ -64,14 +65,14 @@ macro_rules! __nested {
 
             #[inline]
             fn put(&self, out: &mut $crate::codegen::Output<'_>) {
-                $crate::codegen::put_message(self, out);
+                $crate::codegen::Fields::put_nested(self, out);
             }
 
             #[inline]
             fn take(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::take_message(input)
+                $crate::codegen::Fields::take_nested(input)
             }
 
             #[inline]
@@ -79,14 +80,14 @@ macro_rules! __nested {
                 old: &mut Self,
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<(), $crate::codegen::DecodeError> {
-                $crate::codegen::merge_message(old, input)
+                $crate::codegen::Fields::merge_nested(old, input)
             }
 
             #[inline]
             fn absent(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::absent_message(input)
+                $crate::codegen::Fields::absent_nested(input)
             }
 
             $crate::__value_by_serde!(Fields);
@@ -104,13 +105,13 @@ macro_rules! __enumeration {
 
             #[inline]
             fn is_default(&self) -> ::core::primitive::bool {
-                $crate::codegen::check_number(self);
+                $crate::codegen::Numbered::check_number(self);
                 $crate::codegen::Numbered::number(self) == 0
             }
 
             #[inline]
             fn put(&self, out: &mut $crate::codegen::Output<'_>) {
-                $crate::codegen::check_number(self);
+                $crate::codegen::Numbered::check_number(self);
                 $crate::codegen::Value::put(&$crate::codegen::Numbered::number(self), out);
             }
 
@@ -118,14 +119,14 @@ macro_rules! __enumeration {
             fn take(
                 input: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::numbered($crate::codegen::Value::take(input)?)
+                $crate::codegen::Numbered::received($crate::codegen::Value::take(input)?)
             }
 
             #[inline]
             fn absent(
                 _: &mut $crate::codegen::Input<'_>,
             ) -> $crate::codegen::Result<Self, $crate::codegen::DecodeError> {
-                $crate::codegen::numbered(0)
+                $crate::codegen::Numbered::received(0)
             }
 
             $crate::__value_by_serde!(Numbered, check_number);
@@ -261,36 +262,6 @@ macro_rules! __field {
     }};
 }
 
-/// Implements `Message` for a type that is a value, so that it can be a whole request or response.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __single {
-    ($type:ty $(, [$($generics:tt)*] where [$($bounds:tt)*])?) => {
-        impl$(<$($generics)*>)? $crate::codegen::Message for $type $(where $($bounds)*)? {
-            #[inline]
-            fn encode(
-                &self,
-                _: $crate::codegen::Codec,
-                out: &mut $crate::codegen::BytesMut,
-            ) -> $crate::codegen::Result<()> {
-                $crate::codegen::encode_single::<$crate::codegen::Plain, _>(self, out)
-            }
-
-            #[inline]
-            fn decode(
-                _: $crate::codegen::Codec,
-                bytes: $crate::codegen::Bytes,
-            ) -> $crate::codegen::Result<Self> {
-                $crate::codegen::decode_single::<$crate::codegen::Plain, _>(&bytes)
-            }
-
-            fn describe(schema: &mut $crate::codegen::Schema) -> $crate::codegen::String {
-                $crate::codegen::describe_single::<$crate::codegen::Plain, Self>(schema)
-            }
-        }
-    };
-}
-
 /// Generates the methods of `Value` for serde and the schema.
 #[doc(hidden)]
 #[macro_export]
@@ -309,7 +280,7 @@ macro_rules! __value_by_serde {
             &self,
             serializer: __S,
         ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
-            $($crate::codegen::$check(self);)?
+            $($crate::codegen::Numbered::$check(self);)?
             $crate::codegen::serial::Serial::write(self, serializer)
         }
 
@@ -331,7 +302,7 @@ macro_rules! set_without_serde_in_message_to_keep_your_own_implementation {
             fn serialize<__S: $crate::codegen::serde::Serializer>(
                 &self,
                 serializer: __S,
-            ) -> $crate::codegen::serial::Written<__S> {
+            ) -> $crate::codegen::Result<__S::Ok, __S::Error> {
                 $crate::codegen::Value::serialize(self, serializer)
             }
         }

@@ -78,42 +78,24 @@ macro_rules! __client {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __shared {
-    ($trait:ident { $($methods:tt)* }) => {
-        impl<__T: $trait> $trait for $crate::codegen::Arc<__T> {
-            $crate::__forward!($trait; $($methods)*);
-        }
-    };
-}
-
-/// Generates methods that call the same method of the type behind two references.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __forward {
-    ($trait:ident; $(
+    // A one-way method declares no output.
+    (@output) => { () };
+    (@output $output:ty) => { $output };
+    ($trait:ident { $(
         $(#[$attribute:meta])*
         fn $name:ident(&$self:ident $(, $argument:ident: $type:ty)* $(,)?) $(-> $output:ty)?;
-    )*) => {$(
-        $(#[$attribute])*
-        fn $name(
-            &$self
-            $(, $argument: $type)*
-        ) -> impl ::core::future::Future<Output = $crate::__output!($($output)?)>
-        + ::core::marker::Send {
-            // With method syntax, methods of the prelude such as `into` would take precedence.
-            $trait::$name(&**$self $(, $argument)*)
-        }
-    )*};
-}
-
-/// Returns the output of a method, which is `()` for a one-way call.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __output {
-    () => {
-        ()
-    };
-    ($output:ty) => {
-        $output
+    )* }) => {
+        impl<__T: $trait> $trait for $crate::codegen::Arc<__T> {$(
+            $(#[$attribute])*
+            fn $name(
+                &$self
+                $(, $argument: $type)*
+            ) -> impl ::core::future::Future<Output = $crate::__shared!(@output $($output)?)>
+            + ::core::marker::Send {
+                // With method syntax, methods of the prelude such as `into` would take precedence.
+                $trait::$name(&**$self $(, $argument)*)
+            }
+        )*}
     };
 }
 
@@ -139,16 +121,14 @@ macro_rules! __unparsed {
 #[macro_export]
 macro_rules! __method {
     ($path:literal, $request:tt) => {
-        $crate::codegen::oneway($path, $crate::__method!($request))
+        $crate::codegen::Parts::oneway($path, $crate::__method!($request))
     };
     ($request:tt $response:tt in $output:ty) => {
-        $crate::codegen::Parts(
+        $crate::codegen::Parts::new(
             $crate::__method!($request),
-            $crate::codegen::with_errors(
-                $crate::codegen::TraitProbe::<$output>::ERROR,
-                $crate::codegen::TraitProbe::<$output>::ITEM_ERROR,
-                $crate::__method!($response, _, _),
-            ),
+            $crate::codegen::TraitProbe::<$output>::ERROR,
+            $crate::codegen::TraitProbe::<$output>::ITEM_ERROR,
+            $crate::__method!($response, _, _),
         )
     };
     ([$type:ty] $($errors:tt)*) => {

@@ -78,7 +78,7 @@ pub trait Message: Sized + Send + 'static {
 ///
 /// # Errors
 /// Returns `INTERNAL` if the value cannot be represented.
-pub fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
+pub(super) fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
     forget_refused();
     let written = match codec {
         Codec::Protobuf => {
@@ -120,7 +120,7 @@ pub(super) fn check_refused() -> Result<()> {
 }
 
 /// Returns the encoded length of a message in the codec other than `codec`, or `None` if the message cannot be encoded.
-pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> {
+pub(super) fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> {
     let bytes = match codec {
         Codec::Protobuf => {
             postcard::serialize_with_flavor(&Sent::<Present, _>::new(value), Count(0)).ok()
@@ -135,7 +135,7 @@ pub fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> 
 }
 
 /// Returns the size of the value in a variant of an enum. An item of a stream thus has the same size with and without arguments beside it.
-pub fn variant_bytes<T: Fields + Value>(value: &T) -> Option<usize> {
+pub(super) fn variant_bytes<T: Fields + Value>(value: &T) -> Option<usize> {
     let mut protobuf = BytesMut::new();
     encode(value, Codec::Protobuf, &mut protobuf).ok()?;
     let mut content = &protobuf[..];
@@ -151,7 +151,7 @@ pub fn variant_bytes<T: Fields + Value>(value: &T) -> Option<usize> {
 ///
 /// # Errors
 /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
-pub fn decode<T: Fields + Value>(codec: Codec, bytes: &Bytes) -> Result<T> {
+pub(super) fn decode<T: Fields + Value>(codec: Codec, bytes: &Bytes) -> Result<T> {
     match codec {
         Codec::Protobuf => Ok(T::take_fields(&mut Input::new(bytes))?),
         Codec::Postcard => {

@@ -67,8 +67,8 @@ mod tests {
             $(#[allow(dead_code, reason = "only described")] $item)+
             fn service() -> &'static ServiceDescriptor {
                 static METHODS: [MethodDescriptor; 1] =
-                    codegen::methods(service, [unary::<$type>()]);
-                static SERVICE: ServiceDescriptor = codegen::service("s.S", "", &METHODS);
+                    MethodDescriptor::all_of(service, [unary::<$type>()]);
+                static SERVICE: ServiceDescriptor = ServiceDescriptor::new("s.S", "", &METHODS);
                 &SERVICE
             }
             (canonical(service()), fingerprint(service()))
@@ -135,11 +135,11 @@ mod tests {
         macro_rules! print_of {
             ($($type:ty),+) => {{
                 fn service() -> &'static ServiceDescriptor {
-                    static METHODS: [MethodDescriptor; 3] = codegen::methods(
+                    static METHODS: [MethodDescriptor; 3] = MethodDescriptor::all_of(
                         service,
                         [$(unary::<$type>()),+],
                     );
-                    static SERVICE: ServiceDescriptor = codegen::service("s.S", "", &METHODS);
+                    static SERVICE: ServiceDescriptor = ServiceDescriptor::new("s.S", "", &METHODS);
                     &SERVICE
                 }
                 fingerprint(service())

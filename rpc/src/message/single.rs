@@ -43,7 +43,7 @@ where
 /// # Errors
 /// Returns `INTERNAL` if the value cannot be represented.
 #[inline]
-pub fn encode_single<V: Put<T>, T: ?Sized>(value: &T, out: &mut BytesMut) -> Result<()> {
+pub(super) fn encode_single<V: Put<T>, T: ?Sized>(value: &T, out: &mut BytesMut) -> Result<()> {
     forget_refused();
     V::put(value, ONLY_TAG, &mut Output::new(out));
     check_refused()
@@ -54,12 +54,12 @@ pub fn encode_single<V: Put<T>, T: ?Sized>(value: &T, out: &mut BytesMut) -> Res
 /// # Errors
 /// Returns `INTERNAL` if the message is malformed, and `RESOURCE_EXHAUSTED` if it exceeds the limits.
 #[inline]
-pub fn decode_single<V: Via<T>, T>(bytes: &Bytes) -> Result<T> {
+pub(super) fn decode_single<V: Via<T>, T>(bytes: &Bytes) -> Result<T> {
     Ok(V::take_only(&mut Input::new(bytes))?)
 }
 
 /// Describes a message with a single field to a schema.
-pub fn describe_single<V: Via<T>, T: 'static>(schema: &mut Schema) -> String {
+pub(super) fn describe_single<V: Via<T>, T: 'static>(schema: &mut Schema) -> String {
     /// Distinguishes the message from `T`, which may have a declaration of its own.
     struct Whole<T>(std::marker::PhantomData<T>);
 

@@ -5,13 +5,13 @@
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    codec::Message,
+    codec::{self, Message},
     single::{decode_single, describe_single, encode_single},
 };
 use crate::{
     codec::Codec,
     proto::{
-        Schema,
+        Fields, Schema, Value, field,
         sendable::{NEVER, PLAIN, PROST, SERDE, Sendable, Way},
     },
     status::Result,
@@ -21,9 +21,10 @@ use crate::{
 pub const MESSAGE: u8 = NEVER + 1;
 /// The way of a `Box` around a [`Message`], which is sent like the message.
 pub const BOXED: u8 = NEVER + 2;
+/// The way of a struct, or an enum with data. `#[message]` implements [`Message`] with it.
+pub const FIELDS: u8 = NEVER + 3;
 
 /// The functions of [`Message`] that write. Borrowed arguments have only these.
-#[allow(unnameable_types, reason = "generated code infers it")]
 pub trait Encode<const WAY: u8> {
     fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()>;
 
@@ -42,7 +43,6 @@ pub trait Encode<const WAY: u8> {
 }
 
 /// A type that a call can carry in the way with this number.
-#[allow(unnameable_types, reason = "generated code infers it")]
 pub trait Whole<const WAY: u8>: Encode<WAY> + Sized + Send + 'static {
     #[inline]
     fn into_encoded(self, _: Codec) -> Result<Bytes, Self> {
@@ -103,6 +103,35 @@ impl<M: Message> Whole<BOXED> for Box<M> {
 
     fn describe(schema: &mut Schema) -> String {
         <M as Message>::describe(schema)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Fields + Value> Encode<FIELDS> for T {
+    #[inline]
+    fn encode(&self, codec: Codec, out: &mut BytesMut) -> Result<()> {
+        codec::encode(self, codec, out)
+    }
+
+    fn content_bytes(&self) -> Option<usize> {
+        codec::variant_bytes(self)
+    }
+
+    #[inline]
+    fn other_bytes(&self, codec: Codec) -> Option<usize> {
+        codec::other_bytes(self, codec)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Fields + Value> Whole<FIELDS> for T {
+    #[inline]
+    fn decode(codec: Codec, bytes: Bytes) -> Result<Self> {
+        codec::decode(codec, &bytes)
+    }
+
+    fn describe(schema: &mut Schema) -> String {
+        field::describe::<T>(schema)
     }
 }
 

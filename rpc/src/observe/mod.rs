@@ -13,5 +13,5 @@ pub use family::Family;
 pub(crate) use metrics::MethodMetrics;
 pub use metrics::{Metrics, Side};
 pub(crate) use oneway::oneway_dropped;
-pub use oneway::oneway_dropped_total;
+pub(crate) use oneway::oneway_dropped_total;
 pub use propagate::TraceContext;

@@ -7,7 +7,7 @@ use crate::text::LogLimiter;
 
 /// Returns the number of one-way calls of this process that were dropped before they were queued, or refused.
 #[must_use]
-pub fn oneway_dropped_total() -> u64 {
+pub(crate) fn oneway_dropped_total() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 

@@ -154,9 +154,10 @@ impl SequenceSlot {
     pub(crate) fn take(&self, is_draining: impl FnOnce() -> bool) -> bool {
         // Under the lock, no other thread takes a later call after this one was refused.
         let mut state = lock(&self.sequence.0);
-        let next = state.present.range(self.number + 1..).next();
-        let is_taken =
-            next.is_some_and(|(number, _)| *number <= state.last_taken) || !is_draining();
+        let is_taken = !is_draining() || {
+            let next = state.present.range(self.number + 1..).next();
+            next.is_some_and(|(number, _)| *number <= state.last_taken)
+        };
         if is_taken {
             state.last_taken = state.last_taken.max(self.number);
         }

@@ -48,7 +48,7 @@ pub fn text(bytes: &[u8]) -> io::Result<String> {
 ///
 /// # Errors
 /// Returns the errors of [`read`].
-pub fn read_at_most(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_at_most(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     if File::open(path)?
         .take(max_bytes + 1)

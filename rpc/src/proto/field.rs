@@ -219,13 +219,13 @@ impl<T: Value> Via<T> for Present {
 
 /// Writes the output of `body` as a nested message.
 #[inline]
-pub fn put_nested(tag: u32, out: &mut Output<'_>, body: impl FnOnce(&mut Output<'_>)) {
+pub(crate) fn put_nested(tag: u32, out: &mut Output<'_>, body: impl FnOnce(&mut Output<'_>)) {
     key(tag, WireType::LengthDelimited, out);
     out.nested(body);
 }
 
 /// Declares a value in a schema, and returns its full name.
-pub fn describe<T: Value>(schema: &mut Schema) -> String {
+pub(crate) fn describe<T: Value>(schema: &mut Schema) -> String {
     let described = T::value_type(schema);
     schema.name_of(described).to_owned()
 }

@@ -32,6 +32,29 @@ pub trait Fields: Sized + Send + 'static {
 
     /// Reads all fields of a further occurrence.
     fn merge_fields(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError>;
+
+    /// Writes the message within another one.
+    #[inline]
+    fn put_nested(&self, out: &mut Output<'_>) {
+        out.nested(|out| self.put_fields(out));
+    }
+
+    /// Reads the message within another one.
+    #[inline]
+    fn take_nested(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        input.nested(Self::take_fields)
+    }
+
+    /// Reads a further occurrence of the message within another one.
+    #[cold]
+    fn merge_nested(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        input.again::<Self>(|input| self.merge_fields(input))
+    }
+
+    /// Returns the value of a nested message that was not sent.
+    fn absent_nested(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        input.absent(Self::take_fields)
+    }
 }
 
 /// An enum with data.
@@ -44,6 +67,34 @@ pub trait Choice: Sized {
         wire: WireType,
         input: &mut Input<'_>,
     ) -> Result<Option<Self>, DecodeError>;
+
+    /// Returns the result of [`take_variant`](Self::take_variant) if no other variant was read.
+    #[inline]
+    fn unchanged(result: Result<(), DecodeError>) -> Result<Option<Self>, DecodeError> {
+        result.map(|()| None)
+    }
+
+    /// Reads the enum. Returns `None` if the input has no known variant.
+    #[inline]
+    fn take_choice(input: &mut Input<'_>) -> Result<Option<Self>, DecodeError> {
+        let mut slot = None;
+        while let Some((tag, wire)) = input.key()? {
+            if let Some(value) = Self::take_variant(slot.as_mut(), tag, wire, input)? {
+                slot = Some(value);
+            }
+        }
+        Ok(slot)
+    }
+
+    /// Reads a further occurrence of the enum.
+    fn merge_choice(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError> {
+        while let Some((tag, wire)) = input.key()? {
+            if let Some(value) = Self::take_variant(Some(self), tag, wire, input)? {
+                *self = value;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// An enum without data as a protobuf enum.
@@ -60,6 +111,23 @@ pub trait Numbered: Sized + Send + 'static {
 
     /// Returns the variant with this number, or the variant for unknown numbers.
     fn from_number(number: i32) -> Option<Self>;
+
+    /// Returns the variant with a number that was received.
+    #[inline]
+    fn received(number: i32) -> Result<Self, DecodeError> {
+        Self::from_number(number).ok_or_else(|| unknown_number(Self::INFO.name, number))
+    }
+
+    /// Refuses an `#[unknown]` variant with the number of another variant, as which it would arrive.
+    #[inline]
+    fn check_number(&self) {
+        let arriving = Self::from_number(self.number());
+        if arriving.is_some_and(|arriving| discriminant(self) != discriminant(&arriving)) {
+            refuse(
+                "the `#[unknown]` variant of an enum holds the number of another variant: send that variant",
+            );
+        }
+    }
 }
 
 /// A struct or a tuple.
@@ -107,82 +175,6 @@ impl<M: Struct> Serial for M {
         }
         record::read_struct(input)
     }
-}
-
-/// Refuses an `#[unknown]` variant with the number of another variant, as which it would arrive.
-#[doc(hidden)]
-#[inline]
-pub fn check_number<E: Numbered>(value: &E) {
-    if E::from_number(value.number()).is_some_and(|it| discriminant(value) != discriminant(&it)) {
-        refuse(
-            "the `#[unknown]` variant of an enum holds the number of another variant: send that variant",
-        );
-    }
-}
-
-/// Writes a nested message.
-#[doc(hidden)]
-#[inline]
-pub fn put_message<M: Fields>(message: &M, out: &mut Output<'_>) {
-    out.nested(|out| message.put_fields(out));
-}
-
-/// Reads a nested message.
-#[doc(hidden)]
-#[inline]
-pub fn take_message<M: Fields>(input: &mut Input<'_>) -> Result<M, DecodeError> {
-    input.nested(M::take_fields)
-}
-
-/// Reads a further occurrence of a nested message.
-#[doc(hidden)]
-#[cold]
-pub fn merge_message<M: Fields>(old: &mut M, input: &mut Input<'_>) -> Result<(), DecodeError> {
-    input.again::<M>(|input| old.merge_fields(input))
-}
-
-/// Returns a nested message that was not sent.
-#[doc(hidden)]
-pub fn absent_message<M: Fields>(input: &mut Input<'_>) -> Result<M, DecodeError> {
-    input.absent(M::take_fields)
-}
-
-/// Reads an enum with data. Returns `None` if the input has no known variant.
-#[doc(hidden)]
-#[inline]
-pub fn take_choice<M: Choice>(input: &mut Input<'_>) -> Result<Option<M>, DecodeError> {
-    let mut slot = None;
-    while let Some((tag, wire)) = input.key()? {
-        if let Some(value) = M::take_variant(slot.as_mut(), tag, wire, input)? {
-            slot = Some(value);
-        }
-    }
-    Ok(slot)
-}
-
-/// Returns the result of [`Choice::take_variant`] if no other variant was read.
-#[doc(hidden)]
-#[inline]
-pub fn unchanged<M>(result: Result<(), DecodeError>) -> Result<Option<M>, DecodeError> {
-    result.map(|()| None)
-}
-
-/// Reads a further occurrence of an enum with data.
-#[doc(hidden)]
-pub fn merge_choice<M: Choice>(old: &mut M, input: &mut Input<'_>) -> Result<(), DecodeError> {
-    while let Some((tag, wire)) = input.key()? {
-        if let Some(value) = M::take_variant(Some(old), tag, wire, input)? {
-            *old = value;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the variant with a number that was received.
-#[doc(hidden)]
-#[inline]
-pub fn numbered<E: Numbered>(number: i32) -> Result<E, DecodeError> {
-    E::from_number(number).ok_or_else(|| unknown_number(E::INFO.name, number))
 }
 
 #[cold]

@@ -11,7 +11,7 @@
 
 mod budget;
 mod collection;
-pub mod convert;
+pub(crate) mod convert;
 mod decode;
 mod embedded;
 mod encode;
@@ -21,7 +21,7 @@ mod fields;
 pub mod outline;
 mod output;
 mod overhead;
-pub mod prost_field;
+pub(crate) mod prost_field;
 mod prost_memory;
 pub mod record;
 mod schema;
@@ -47,10 +47,7 @@ pub use embedded::{Recipient, read_stored, write_stored, write_stored_unchecked}
 pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;
 pub use field::Value;
-pub use fields::{
-    Choice, Fields, Numbered, Struct, absent_message, check_number, merge_choice, merge_message,
-    numbered, put_message, take_choice, take_message, unchanged,
-};
+pub use fields::{Choice, Fields, Numbered, Struct};
 pub use output::Output;
 pub use overhead::encoded_limit_bytes;
 pub use prost::encoding::WireType;
@@ -58,8 +55,8 @@ pub(crate) use prost_field::PROST_FIELD;
 pub(crate) use prost_memory::prost_bytes;
 pub(crate) use schema::Describe;
 pub use schema::{
-    EncodedFiles, FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, SchemaError, TypeBody,
-    TypeInfo, ValueType, VariantInfo, VariantPayload, print,
+    EncodedFiles, FieldInfo, FieldType, Note, NumberInfo, Schema, SchemaError, TypeBody, TypeInfo,
+    ValueType, VariantInfo, VariantPayload, print,
 };
 #[cfg(feature = "transcode")]
 pub(crate) use schema::{Imported, outline_of_messages};

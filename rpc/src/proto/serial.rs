@@ -18,10 +18,10 @@ pub trait Serial: Sized {
 }
 
 /// Result of a serializer.
-pub type Written<S> = Result<<S as Serializer>::Ok, <S as Serializer>::Error>;
+pub(crate) type Written<S> = Result<<S as Serializer>::Ok, <S as Serializer>::Error>;
 
 /// The names in `#[renamed_from(..)]`, each with the position of its field or variant.
-pub type FormerNames = &'static [(&'static str, usize)];
+pub(crate) type FormerNames = &'static [(&'static str, usize)];
 
 /// Reads an enum.
 pub trait Variants: Sized {
@@ -34,21 +34,22 @@ pub trait Variants: Sized {
     }
 
     fn variant<'de, A: VariantAccess<'de>>(position: usize, input: A) -> Result<Self, A::Error>;
-}
 
-/// Reads an enum.
-#[inline]
-pub fn variants<'de, M: Variants, D: Deserializer<'de>>(
-    input: D,
-    name: &'static str,
-) -> Result<M, D::Error> {
-    let has_names = input.is_human_readable();
-    input.deserialize_enum(name, M::VARIANTS, EnumVisitor(has_names, PhantomData))
-}
+    /// Reads the enum with this name.
+    #[inline]
+    fn read_enum<'de, D: Deserializer<'de>>(
+        input: D,
+        name: &'static str,
+    ) -> Result<Self, D::Error> {
+        let has_names = input.is_human_readable();
+        input.deserialize_enum(name, Self::VARIANTS, EnumVisitor(has_names, PhantomData))
+    }
 
-#[cold]
-pub fn unknown_variant<T, E: Error>(name: &str) -> Result<T, E> {
-    Err(E::custom(format_args!("unknown variant of {name}")))
+    /// Returns the error for a position at which the enum with this name has no variant.
+    #[cold]
+    fn no_variant<E: Error>(name: &str) -> Result<Self, E> {
+        Err(E::custom(format_args!("unknown variant of {name}")))
+    }
 }
 
 /// Holds whether the format has names, and so can skip the data of a variant.

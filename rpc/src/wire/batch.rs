@@ -11,7 +11,7 @@ use super::{
 
 /// Appends the length prefix of a message of `bytes` bytes.
 #[inline]
-pub fn put_length(bytes: usize, out: &mut BytesMut) {
+pub(crate) fn put_length(bytes: usize, out: &mut BytesMut) {
     append_varint(out, bytes as u64);
 }
 

@@ -86,6 +86,6 @@ impl SizeLimits {
 /// Returns whether `metadata` is within the default limits.
 #[inline]
 #[must_use]
-pub fn metadata_fits(metadata: &Metadata) -> bool {
+pub(crate) fn metadata_fits(metadata: &Metadata) -> bool {
     SizeLimits::new().allow(metadata)
 }

@@ -255,7 +255,7 @@ impl StatusHead {
                 code = %status.code(),
                 bytes = message.len(),
                 limit_bytes = sizes.status_message_bytes(),
-                "the message of a status was cut: it exceeds MAX_STATUS_MESSAGE_BYTES; log long texts, or send them as details or as a message"
+                "the message of a status was cut: it exceeds half of max_metadata_bytes; log long texts, or send them as details or as a message"
             );
             let begin = cut(message, sizes.status_message_bytes() - CUT_MARK.len());
             put_bytes(out, 2, [begin, CUT_MARK].concat().as_bytes());

@@ -44,8 +44,9 @@ mod tests;
 
 pub(crate) use batch::length_prefix_bytes;
 pub(crate) use batch::only_message;
-pub use batch::{put_length, take_message};
-pub use entries::metadata_fits;
+pub(crate) use batch::put_length;
+pub use batch::take_message;
+pub(crate) use entries::metadata_fits;
 pub use error::WireError;
 pub(crate) use fields::set_length;
 pub use frame::{FrameType, Header, RequestId};

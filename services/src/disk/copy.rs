@@ -5,7 +5,7 @@ use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path};
 use blixard_rpc::{Result, Status};
 use rustix::{fs::SeekFrom, io::Errno};
 
-use crate::{disk_space, redb_recovery::create_file};
+use crate::{disk_space, private_files::create_file};
 
 /// Copies a file. Ends early with `ABORTED` when `is_awaited` returns `false`. This function blocks.
 pub(crate) fn copy(from: &Path, to: &Path, is_awaited: impl Fn() -> bool) -> Result<()> {

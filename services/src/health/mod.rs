@@ -35,4 +35,4 @@ pub use messages::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse, ServingStatus,
 };
 pub use reporter::Reporter;
-pub use service::{HealthReports, MAX_LISTED};
+pub use service::HealthReports;

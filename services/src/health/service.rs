@@ -17,7 +17,7 @@ use super::{
 
 /// Maximum number of services that `List` returns. `health.proto` allows servers to refuse larger lists; other gRPC
 /// implementations use the same limit.
-pub const MAX_LISTED: usize = 100;
+pub(crate) const MAX_LISTED: usize = 100;
 
 /// Implementation of the health service. It returns the status held by a [`Reporter`].
 #[derive(Clone, Debug)]

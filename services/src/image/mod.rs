@@ -66,5 +66,3 @@ pub use messages::{
     LocateResponse, Progress, Provider, RemoveResponse, ShareEvent, ShareResponse, Source,
     SourceState, VouchResponse,
 };
-#[cfg(all(feature = "image-host", unix))]
-pub use storage::STAYS_FOR;

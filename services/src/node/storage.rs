@@ -9,7 +9,7 @@ use std::{
 use tokio::task::JoinHandle;
 
 use super::{condition::Condition, probe::Probe};
-use crate::{disk_space::is_full, redb_recovery};
+use crate::{disk_space::is_full, private_files};
 
 /// Probe of a folder. It writes a small file, syncs it to disk and removes it, and then checks the free space of the
 /// disk. Writing is necessary, because a failed disk can still report free space.
@@ -80,7 +80,7 @@ fn look(folder: &Path, low_bytes: u64) -> Condition {
 }
 
 fn write(path: &Path) -> io::Result<()> {
-    let mut file = redb_recovery::create_file(path)?;
+    let mut file = private_files::create_file(path)?;
     let written = file
         .write_all(&[0x5a; PROBE_BYTES])
         .and_then(|()| file.sync_all());

@@ -9,6 +9,7 @@ use std::{
     sync::LazyLock,
 };
 
+use crate::private_files::sync_name;
 use blixard_rpc::{Result, Status};
 use rustix::fs::{AtFlags, CWD, linkat};
 
@@ -16,7 +17,7 @@ use super::item::{LABEL, Label, delete};
 use crate::{
     database,
     disk::{self, BESIDE},
-    disk_space, redb_recovery,
+    disk_space, private_files,
 };
 
 /// An item that is deleted on drop, unless it was committed. All methods block.
@@ -34,8 +35,8 @@ impl Draft {
             id,
         };
         let content = database::encode(label)?;
-        let created = redb_recovery::create_folder(&draft.folder).and_then(|()| {
-            redb_recovery::create_file(&draft.folder.join(LABEL))?.write_all(&content)
+        let created = private_files::create_folder(&draft.folder).and_then(|()| {
+            private_files::create_file(&draft.folder.join(LABEL))?.write_all(&content)
         });
         created.map_err(not_kept).map(|()| draft)
     }
@@ -93,7 +94,7 @@ impl Draft {
             }
         }
         File::open(&self.folder)?.sync_all()?;
-        redb_recovery::create_folder(parent)?;
+        private_files::create_folder(parent)?;
         let place = parent.join(&self.id);
         fs::rename(&self.folder, &place)?;
         // The parents may be new too.
@@ -113,7 +114,7 @@ pub(crate) fn place_new(file: &Path, path: &Path) -> Result<()> {
     let failed = |error: io::Error| {
         disk_space::failed(format_args!("{} cannot be created", path.display()), &error)
     };
-    redb_recovery::create_folder(&path.with_file_name("")).map_err(failed)?;
+    private_files::create_folder(&path.with_file_name("")).map_err(failed)?;
     if link(file, path).is_err() {
         let new = path.with_file_name(format!(".blixard-{}.new", random_id()));
         let copied = disk::copy(file, &new, || true).and_then(|()| {
@@ -133,21 +134,6 @@ pub(crate) fn place_new(file: &Path, path: &Path) -> Result<()> {
 /// Creates a hard link. A symbolic link, such as one in `/proc`, stands for its target.
 fn link(file: &Path, name: &Path) -> io::Result<()> {
     Ok(linkat(CWD, file, CWD, name, AtFlags::SYMLINK_FOLLOW)?)
-}
-
-pub(super) fn sync_name(path: &Path) -> io::Result<()> {
-    match File::open(path.with_file_name(".")).and_then(|it| it.sync_all()) {
-        // Some network file systems cannot sync folders, and the parent of the data folder may be unreadable.
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::InvalidInput | io::ErrorKind::PermissionDenied
-            ) =>
-        {
-            Ok(())
-        }
-        synced => synced,
-    }
 }
 
 pub(super) fn not_kept(error: io::Error) -> Status {

@@ -13,11 +13,12 @@ use std::{
     time::SystemTime,
 };
 
+use crate::private_files::sync_name;
 use blixard_rpc::{Result, status::OneLine};
 
 use super::{
     area::{HELD, Trash, entries, stored_in},
-    draft::{not_kept, sync_name},
+    draft::not_kept,
     item::{CONTENT, LABEL, Label, Stored, is_same_file},
 };
 

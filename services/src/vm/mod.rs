@@ -33,11 +33,12 @@ pub mod backend;
 mod host;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod keeper;
-pub mod machine;
+#[cfg(all(feature = "vm-host", target_os = "linux"))]
+mod machine;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod migration;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub mod qemu;
+mod qemu;
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 mod records;
 
@@ -63,6 +64,4 @@ pub use backend::{
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
 pub use host::{BackedUpVm, HostConfig, VmBackup, VmHost};
 #[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use qemu::{Accelerator, Qemu, QemuConfig};
-#[cfg(all(feature = "vm-host", target_os = "linux"))]
-pub use records::{MAX_CHANGES_KEPT, MAX_REQUEST_ID_BYTES};
+pub use qemu::{Accelerator, Qemu, QemuConfig, QemuGuest};

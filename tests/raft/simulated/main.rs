@@ -15,7 +15,7 @@ mod commands;
 mod groups;
 mod health;
 mod lab;
-#[path = "../../cluster/raft/linearizable.rs"]
+#[path = "../../system/cluster/raft/linearizable.rs"]
 mod linearizable;
 mod member;
 mod members;

@@ -21,7 +21,7 @@ use blixard_raft_transport::{
 };
 use blixard_rpc::{
     runner::{Mode, Transport},
-    transport::iroh::{Endpoint, LivenessConfig, SecretKey},
+    transport::iroh::LivenessConfig,
 };
 use futures_util::{FutureExt as _, Stream, stream};
 use iroh::endpoint::QuicTransportConfig;
@@ -332,7 +332,7 @@ async fn a_member_that_comes_back_is_dialled_again() {
     assert_ne!(peer.standing(Class::Election), Standing::Up);
 
     let again = cluster.node_on(
-        Some(bind_again(port, key).await),
+        Some(endpoint_at(port, key).await),
         Over::Iroh,
         NAME,
         2,
@@ -403,7 +403,7 @@ async fn a_member_that_was_killed_is_reached_when_it_is_there_again() {
     .await;
 
     let again = cluster.node_on(
-        Some(bind_again(port, key).await),
+        Some(endpoint_at(port, key).await),
         Over::Iroh,
         NAME,
         2,
@@ -427,19 +427,6 @@ async fn a_member_that_was_killed_is_reached_when_it_is_there_again() {
         }
     })
     .await;
-}
-
-/// Binds the endpoint of a restarted node. The system may need some time to release the port.
-async fn bind_again(port: u16, key: SecretKey) -> Endpoint {
-    soon(async {
-        loop {
-            let bound = tokio::spawn(endpoint_at(port, key.clone()));
-            if let Ok(endpoint) = bound.await {
-                break endpoint;
-            }
-        }
-    })
-    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

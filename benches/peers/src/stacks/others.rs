@@ -1,6 +1,6 @@
 //! Unused services, which show the cost of additional services in a router.
 
-use blixard_rpc::{codegen, schema::ServiceDescriptor};
+use blixard_rpc::schema::ServiceDescriptor;
 
 use super::ours::BenchService;
 
@@ -9,6 +9,6 @@ pub(crate) fn others() -> impl Iterator<Item = &'static ServiceDescriptor> {
     let methods = BenchService::descriptor().methods;
     (0..).map(move |number| {
         let name = format!("s{number}.v1.Other").leak();
-        &*Box::leak(Box::new(codegen::service(name, "", methods)))
+        &*Box::leak(Box::new(ServiceDescriptor::new(name, "", methods)))
     })
 }

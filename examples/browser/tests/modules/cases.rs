@@ -6,7 +6,7 @@ use blixard_rpc::{
     CallOptions, Code, ConnectClient as _, NetworkConfig, Streaming,
     codec::Codec,
     connect,
-    link::MAX_CALL_QUEUE_BYTES,
+    
     observe::TraceContext,
     serve,
     testing::conformance::{self, Connected, Queued},
@@ -17,6 +17,9 @@ use iroh::EndpointAddr;
 use iroh_tickets::endpoint::EndpointTicket;
 use n0_future::time::{Instant, sleep, timeout};
 use wasm_bindgen::prelude::*;
+
+/// Size of the queues of a call on a stream of its own.
+const MAX_CALL_QUEUE_BYTES: usize = 4 * ((64 << 10) + 4);
 
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 

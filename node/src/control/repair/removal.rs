@@ -5,7 +5,7 @@ use std::time::Duration;
 use blixard_rpc::{CallOptions, Context, Result, Status};
 use blixard_services::{
     status::{ClusterSource as _, Reachability},
-    vm::{VmHost, qemu::Qemu},
+    vm::{Qemu, VmHost},
 };
 use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};

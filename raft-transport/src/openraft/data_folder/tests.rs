@@ -199,7 +199,7 @@ async fn the_folder_of_another_member_or_of_a_later_release_is_refused() {
             release: "0.7.0",
         };
         let file = Database::open(&path).unwrap();
-        redb_stamp::stamp(&file, &path, later, None).unwrap();
+        Stamp(&file).write(&path, later, None).unwrap();
         drop(file);
         let error = folder.refusal();
         assert!(

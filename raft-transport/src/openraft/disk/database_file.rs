@@ -12,7 +12,7 @@ use std::{
 };
 
 use blixard_rpc::status::OneLine;
-use blixard_services::{paced_file::SYNC_BYTES, redb_recovery};
+use blixard_services::{paced_file::PacedFile, private_files};
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 
 use super::{page_sums::PageSums, simulated::SimulatedFile, space::Space};
@@ -52,7 +52,7 @@ impl DatabaseFile {
         options.read(true).write(true);
         if is_new {
             // Creates the file with the right permissions.
-            redb_recovery::create_missing_file(path)?;
+            private_files::create_missing_file(path)?;
         }
         let file = options.open(path)?;
         let changes = if is_new {
@@ -135,7 +135,7 @@ impl Inner {
             .write(&self.path, || self.file.write(offset, data))?;
         // A large transaction is synced at short intervals, as in `PacedFile`.
         let before = self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
-        if before + data.len() >= SYNC_BYTES {
+        if before + data.len() >= PacedFile::SYNC_BYTES {
             self.sync()?;
         }
         Ok(())

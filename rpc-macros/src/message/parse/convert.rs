@@ -43,12 +43,12 @@ impl Conversion {
     pub(crate) fn by(&self) -> TokenStream {
         let conversion = match self {
             Self::Serde => return quote!(Sendable<__rpc::Way<{ __rpc::SERDE }>>),
-            Self::Text => quote!(__rpc::convert::Text),
-            Self::As(sent) => quote!(__rpc::convert::As<#sent>),
+            Self::Text => quote!(__rpc::Text),
+            Self::As(sent) => quote!(__rpc::As<#sent>),
             // The message implements the conversion, because the functions have no type.
             Self::Functions { .. } => quote!(Self),
         };
-        quote!(Sendable<__rpc::convert::Converted<#conversion, _>>)
+        quote!(Sendable<__rpc::Converted<#conversion, _>>)
     }
 }
 

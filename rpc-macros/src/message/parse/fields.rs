@@ -72,7 +72,7 @@ pub(super) fn value_of(field: &syn::Field, errors: &mut Errors) -> Option<Payloa
     );
     Some(Payload::Value {
         ty: Box::new(field.ty.clone()),
-        by: trait_of(field, quote!(__rpc::prost_field::One), errors).unwrap_or_else(present),
+        by: trait_of(field, quote!(__rpc::One), errors).unwrap_or_else(present),
     })
 }
 
@@ -97,7 +97,7 @@ fn trait_of(
         }
     };
     flag(&field.attrs, "prost", errors)
-        .map(|_| quote!(Sendable<__rpc::prost_field::Prost<#prost_shape>>))
+        .map(|_| quote!(Sendable<__rpc::Prost<#prost_shape>>))
         .or(picked)
 }
 

@@ -131,7 +131,7 @@ fn request(service: &Service, method: &Method) -> TokenStream {
         },
         Request::Stream { argument, .. } if method.is_lent() => {
             let (first, request) = (lent(quote!(FirstVariant)), service.request(method));
-            quote!((#first, __rpc::wrap_items(#argument, #request::Item)))
+            quote!((#first, __rpc::Streaming::wrap_items(#argument, #request::Item)))
         }
         Request::Stream { argument, .. } => quote!(#argument),
         Request::Fields(_) if method.is_lent() => lent(quote!(Struct)),

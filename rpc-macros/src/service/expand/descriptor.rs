@@ -37,9 +37,9 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
     });
     quote! {
         static __SERVICE: __rpc::ServiceDescriptor =
-            __rpc::service(#full_name, #docs, __METHODS) #set #deprecated;
+            __rpc::ServiceDescriptor::new(#full_name, #docs, __METHODS) #set #deprecated;
         static __METHODS: &[__rpc::MethodDescriptor] =
-            &__rpc::methods(#marker::descriptor, [#(#methods,)*]);
+            &__rpc::MethodDescriptor::all_of(#marker::descriptor, [#(#methods,)*]);
         impl #marker {
             #[doc = "Returns the static description of the service: its names, messages and settings."]
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {

@@ -157,7 +157,7 @@ fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
             async fn serve(
                 _: __rpc::Arc<__T>,
                 call: __rpc::Call,
-            ) -> __rpc::Answer {
+            ) -> __rpc::Result<__rpc::Response> {
                 call.unimplemented()
             }
         }

@@ -55,7 +55,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
             async fn serve(
                 #parameter: __rpc::Arc<__T>,
                 #mutable call: __rpc::Call,
-            ) -> __rpc::Answer {
+            ) -> __rpc::Result<__rpc::Response> {
                 #target
                 #body
             }
@@ -88,7 +88,7 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
         let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
         quote! {
             __index if __index < { #end } => {
-                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
+                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Result<__rpc::Response> {
                     // `cfg` may remove all methods of a part.
                     let _ = target;
                     #body
@@ -147,7 +147,10 @@ fn serve(service: &Service, method: &Method) -> TokenStream {
             let [first, item] = [quote!(Arguments), quote!(Item)]
                 .map(|it| quote!(|part| match part { #ty::#it(value) => ::core::option::Option::Some(value), _ => ::core::option::Option::None }));
             before = quote!(let request = call.arguments(#first).await?;);
-            arguments.insert(*position, quote!(__rpc::unwrap_items(parts, #item)));
+            arguments.insert(
+                *position,
+                quote!(__rpc::Streaming::unwrap_items(parts, #item)),
+            );
             quote!(parts)
         }
         Request::Message { .. } | Request::Stream { .. } => {

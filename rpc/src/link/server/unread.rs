@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::Notify, task::yield_now};
+use tokio::sync::Notify;
 
 use super::uploads::stream_window_bytes;
 use crate::{
     call::{Allowance, Charge},
     link::{budget::Budget, io::Link, stream::Upload},
-    platform::{JoinSet, lock, sleep},
+    platform::{JoinSet, lock, sleep, yield_to_sockets},
 };
 
 /// The calls of one connection that have a stream of their own.
@@ -98,7 +98,7 @@ async fn charge_while_unread(
             {
                 // The call first has to free its partly received message. Otherwise a burst would lose all of its calls at once.
                 if newest.is_unread() && newest.evicted.set(status).is_ok() {
-                    yield_now().await;
+                    yield_to_sockets().await;
                 }
             }
             left += uploads.len();

@@ -11,9 +11,11 @@ mod absent;
 mod protobuf;
 mod serde;
 mod traits;
+mod variant;
 
-pub use self::serde::{read_struct, read_variant, write_struct, write_variant};
+pub(crate) use self::serde::{read_struct, write_struct};
 pub(crate) use absent::Absent;
-pub use protobuf::{merge, put, take, take_variant};
+pub(crate) use protobuf::{merge, take};
 pub(crate) use traits::field_functions;
 pub use traits::{Layout, Record, Sink, Source, filled};
+pub use variant::Variant;

@@ -10,15 +10,9 @@ use super::{
     Layout, Record, Sink, Source,
 };
 
-/// Writes all fields of a record.
-#[inline]
-pub fn put<const N: u32, M: Record<N>>(record: &M, out: &mut Output<'_>) {
-    record.emit(out);
-}
-
 /// Reads fields until the input is empty.
 #[inline]
-pub fn take<const N: u32, M: Record<N>>(input: &mut Input<'_>) -> Result<M, DecodeError> {
+pub(crate) fn take<const N: u32, M: Record<N>>(input: &mut Input<'_>) -> Result<M, DecodeError> {
     let mut source = Tagged {
         input,
         layout: M::LAYOUT,
@@ -30,7 +24,7 @@ pub fn take<const N: u32, M: Record<N>>(input: &mut Input<'_>) -> Result<M, Deco
 }
 
 /// Reads fields until the input is empty, and merges them into `old`.
-pub fn merge<const N: u32, M: Record<N>>(
+pub(crate) fn merge<const N: u32, M: Record<N>>(
     old: &mut M,
     input: &mut Input<'_>,
 ) -> Result<(), DecodeError> {
@@ -40,19 +34,6 @@ pub fn merge<const N: u32, M: Record<N>>(
         }
     }
     Ok(())
-}
-
-/// Reads a variant. If `old` is the same variant, extends it and returns `None`.
-pub fn take_variant<const N: u32, M: Record<N>>(
-    old: Option<&mut M>,
-    wire: WireType,
-    input: &mut Input<'_>,
-) -> Result<Option<M>, DecodeError> {
-    let Some(old) = old else {
-        return input.message(wire, take).map(Some);
-    };
-    input.expect(WireType::LengthDelimited, wire)?;
-    input.again::<M>(|input| merge(old, input)).map(|()| None)
 }
 
 impl Sink for Output<'_> {

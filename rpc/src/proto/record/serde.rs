@@ -19,7 +19,7 @@ use super::{
 
 /// Writes a struct.
 #[inline]
-pub fn write_struct<M: Record<0>, S: Serializer>(record: &M, out: S) -> Written<S> {
+pub(crate) fn write_struct<M: Record<0>, S: Serializer>(record: &M, out: S) -> Written<S> {
     if M::IS_TUPLE {
         let out = out.serialize_tuple_struct(M::LAYOUT.name, M::LAYOUT.fields.len())?;
         return write_fields(record, Tuple(out));
@@ -31,7 +31,7 @@ pub fn write_struct<M: Record<0>, S: Serializer>(record: &M, out: S) -> Written<
 
 /// Writes the variant with this position and name.
 #[inline]
-pub fn write_variant<const N: u32, M: Record<N>, S: Serializer>(
+pub(super) fn write_variant<const N: u32, M: Record<N>, S: Serializer>(
     record: &M,
     position: u32,
     name: &'static str,
@@ -58,7 +58,9 @@ fn write_fields<const N: u32, M: Record<N>, S: SerializeStruct>(
 
 /// Reads a struct.
 #[inline]
-pub fn read_struct<'de, M: Record<0>, D: Deserializer<'de>>(input: D) -> Result<M, D::Error> {
+pub(crate) fn read_struct<'de, M: Record<0>, D: Deserializer<'de>>(
+    input: D,
+) -> Result<M, D::Error> {
     if M::IS_TUPLE {
         return input.deserialize_tuple_struct(
             M::LAYOUT.name,
@@ -71,7 +73,7 @@ pub fn read_struct<'de, M: Record<0>, D: Deserializer<'de>>(input: D) -> Result<
 
 /// Reads the fields of a variant.
 #[inline]
-pub fn read_variant<'de, const N: u32, M: Record<N>, A: VariantAccess<'de>>(
+pub(super) fn read_variant<'de, const N: u32, M: Record<N>, A: VariantAccess<'de>>(
     input: A,
 ) -> Result<M, A::Error> {
     if M::IS_TUPLE {

@@ -39,8 +39,8 @@ pub(crate) use set::partition;
 pub(crate) use set::{file, file_set, text, texts};
 pub(crate) use types::Describe;
 pub use types::{
-    FieldInfo, FieldType, Note, NumberInfo, Reserved, Schema, TypeBody, TypeInfo, ValueType,
-    VariantInfo, VariantPayload,
+    FieldInfo, FieldType, Note, NumberInfo, Schema, TypeBody, TypeInfo, ValueType, VariantInfo,
+    VariantPayload,
 };
 #[cfg(feature = "transcode")]
 pub(crate) use {imported::Imported, outlines::outline_of_messages};

@@ -1,7 +1,7 @@
 //! Descriptors of protobuf's well-known types, as far as fields and wrappers use them.
 //!
 //! `wellknown.bin` is the descriptor set that protox compiles from the files of protobuf, which Google has published under the BSD licence.
-//! The test `wellknown` in `tests/calls` compares the two.
+//! The test `wellknown` in `tests/framework/calls` compares the two.
 
 use std::sync::LazyLock;
 

@@ -63,58 +63,57 @@ pub fn requests(
     }
 }
 
-/// Creates a header block. Names and values that HTTP does not allow are skipped.
-#[must_use]
-pub fn block(headers: &[(&[u8], &[u8])]) -> HeaderMap {
-    let mut block = HeaderMap::new();
-    for (name, value) in headers {
-        if let (Ok(name), Ok(value)) =
-            (HeaderName::from_bytes(name), HeaderValue::from_bytes(value))
-        {
-            block.append(name, value);
-        }
+/// A block of headers or trailers.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Block(HeaderMap);
+
+impl Block {
+    /// Creates a block. Names and values that HTTP does not allow are skipped.
+    #[must_use]
+    pub fn new(headers: &[(&[u8], &[u8])]) -> Self {
+        let allowed = headers.iter().filter_map(|(name, value)| {
+            Some((
+                HeaderName::from_bytes(name).ok()?,
+                HeaderValue::from_bytes(value).ok()?,
+            ))
+        });
+        Self(allowed.collect())
     }
-    block
+
+    /// Reads the metadata. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn metadata(&self) -> Option<Metadata> {
+        headers::read(&self.0).ok()
+    }
+
+    /// Creates a block with the given metadata.
+    #[must_use]
+    pub fn of_metadata(metadata: &Metadata) -> Self {
+        let mut block = Self::default();
+        headers::write(metadata, &mut block.0);
+        block
+    }
+
+    /// Reads the status, if there is one.
+    #[must_use]
+    pub fn status(&self) -> Option<Result<Metadata>> {
+        status::read(&self.0)
+    }
+
+    /// Creates trailers with the given status.
+    #[must_use]
+    pub fn of_status(status: &Status) -> Self {
+        let mut block = Self::default();
+        status::write(status, &mut block.0);
+        block
+    }
 }
 
-/// Reads the metadata in a header block. Returns `None` if the metadata is malformed.
+/// Parses the value of a `grpc-timeout` header. Returns the timeout, and the value that a client would send for it.
 #[must_use]
-pub fn read_metadata(block: &HeaderMap) -> Option<Metadata> {
-    headers::read(block).ok()
-}
-
-/// Creates a header block with the given metadata.
-#[must_use]
-pub fn write_metadata(metadata: &Metadata) -> HeaderMap {
-    let mut block = HeaderMap::new();
-    headers::write(metadata, &mut block);
-    block
-}
-
-/// Reads the status in a block of trailers, if there is one.
-#[must_use]
-pub fn read_status(block: &HeaderMap) -> Option<Result<Metadata>> {
-    status::read(block)
-}
-
-/// Creates trailers with the given status.
-#[must_use]
-pub fn write_status(status: &Status) -> HeaderMap {
-    let mut block = HeaderMap::new();
-    status::write(status, &mut block);
-    block
-}
-
-/// Parses the value of a `grpc-timeout` header. Returns `None` if the value is malformed.
-#[must_use]
-pub fn read_timeout(value: &[u8]) -> Option<Duration> {
-    timeout::parse(value).ok()
-}
-
-/// Formats the value of a `grpc-timeout` header. Returns `None` if the timeout is too long.
-#[must_use]
-pub fn write_timeout(timeout: Duration) -> Option<HeaderValue> {
-    timeout::format(timeout)
+pub fn read_timeout(value: &[u8]) -> Option<(Duration, Option<HeaderValue>)> {
+    let timeout = timeout::parse(value).ok()?;
+    Some((timeout, timeout::format(timeout)))
 }
 
 /// Serves a connection that receives the given chunks and then ends. Returns the data that the server has sent.

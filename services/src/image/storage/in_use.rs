@@ -23,7 +23,7 @@ use crate::image::{gate::decrement, validate::Word};
 
 /// Minimum time for which an image is kept after [`ImageHost::file`](crate::image::ImageHost::file) has returned its path,
 /// so that the caller can register as its user.
-pub const STAYS_FOR: Duration = Duration::from_secs(60);
+pub(crate) const STAYS_FOR: Duration = Duration::from_secs(60);
 
 /// Content that is in use and protected from deletion, independent of the records. Clones share the same state.
 #[derive(Clone, Default)]

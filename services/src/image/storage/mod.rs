@@ -23,7 +23,7 @@ mod upkeep;
 mod verdict;
 mod verify;
 
-pub use in_use::STAYS_FOR;
+pub(crate) use in_use::STAYS_FOR;
 pub(super) use records::{Blob, Here, Known, Name, Shared};
 pub(super) use room::Spare;
 pub(super) use set_aside::{label_of, name_in};

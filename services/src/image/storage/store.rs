@@ -41,7 +41,7 @@ use crate::{
     data_folder::id_of,
     database,
     disk::{self, Places},
-    redb_recovery,
+    private_files,
 };
 
 /// Images that are stored on this node. Clones share the same state.
@@ -77,8 +77,8 @@ impl ImageStore {
     /// Opens the images in the folders of this configuration, and deletes content without a record.
     pub(crate) async fn open(mut config: ImageConfig, gate: Gate) -> Result<Self> {
         // Users and other programs may add files to the folder of images, so its permissions are set only when it is created.
-        make_folder(&mut config.folder, redb_recovery::own_folder)?;
-        make_folder(&mut config.images, redb_recovery::create_folder)?;
+        make_folder(&mut config.folder, private_files::own_folder)?;
+        make_folder(&mut config.images, private_files::create_folder)?;
         let path = config.folder.join(RECORDS);
         check_not_lost(&path, &config.folder.join(CONTENTS))?;
         let records = tokio::task::spawn_blocking(move || Records::open(&path)).await;
@@ -88,7 +88,7 @@ impl ImageStore {
             folder_id.map_err(|error| Status::failed_precondition(error.to_string()))?;
         let root = config.folder.join(CONTENTS);
         // The store creates its files with the permissions that the umask leaves. The folder keeps other users away from them.
-        redb_recovery::own_folder(&root).map_err(|error| not_made(&root, &error))?;
+        private_files::own_folder(&root).map_err(|error| not_made(&root, &error))?;
         let paths = PathOptions::new(&root);
         clear(&paths.temp_path);
         let in_use = InUse::default();

@@ -1,6 +1,9 @@
 //! [`OwnDisk`]: the file of a disk that a machine writes to.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use blixard_rpc::{Result, Status};
 
@@ -21,6 +24,19 @@ pub struct OwnDisk {
 }
 
 impl OwnDisk {
+    /// Returns the overlays in the folder of a machine.
+    ///
+    /// # Errors
+    /// Fails if the folder exists, but cannot be read.
+    pub fn overlays_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut files: Vec<PathBuf> = match fs::read_dir(folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            files => files?.map(|it| Ok(it?.path())).collect::<io::Result<_>>()?,
+        };
+        files.retain(|it| it.extension().is_some_and(|it| it == "qcow2"));
+        Ok(files)
+    }
+
     /// Returns the name that a copy of a writable disk has in a backup and in the trash.
     #[must_use]
     pub fn copy_name(index: usize, disk: &Disk) -> String {

@@ -45,7 +45,7 @@ impl BackedUpVm {
     /// Fails if the folder of the machine cannot be written.
     pub fn distrust(&self, data: &Path, names: &[&str]) -> std::io::Result<()> {
         let folder = data.join(&self.folder);
-        crate::redb_recovery::create_folder(&folder)?;
+        crate::private_files::create_folder(&folder)?;
         std::fs::write(folder.join(crate::vm::keeper::UNPROVEN), names.join("\n"))?;
         [folder.join(crate::vm::keeper::UNPROVEN), folder]
             .iter()

@@ -19,7 +19,7 @@ use super::{lost_records::RUN, vm_host::VmHost};
 use crate::{
     disk_space,
     loss::{Action, Asset, losses},
-    redb_recovery,
+    private_files,
     vm::{
         api::{Change, DesiredState, VmState},
         backend::Hypervisor,
@@ -233,7 +233,7 @@ impl<H: Hypervisor> VmHost<H> {
             let empty = folder.clone();
             let emptied = on_disk(awaited, move || {
                 remove_folder(&empty)?;
-                redb_recovery::create_folder(&empty)
+                private_files::create_folder(&empty)
             });
             emptied
                 .await?
@@ -301,7 +301,7 @@ struct Target {
 impl Target {
     fn create(folder: &Path) -> Result<Self> {
         let is_new = !folder.exists();
-        let created = redb_recovery::create_folder(folder)
+        let created = private_files::create_folder(folder)
             .and_then(|()| folder.canonicalize())
             .and_then(|path| Ok((fs::read_dir(&path)?.next().is_none(), path)));
         let (is_empty, path) = created.map_err(|error| not_written(folder, &error))?;

@@ -15,8 +15,7 @@ use crate::vm::{
     records::{Record, blocking},
 };
 use crate::{
-    data_folder::overlays_in,
-    database, disk_space, redb_recovery,
+    database, disk_space, private_files,
     trash::{ItemKind, place_new},
 };
 
@@ -262,7 +261,7 @@ impl<H: Hypervisor> VmHost<H> {
                 let host = shared.clone();
                 let placed = blocking(move || {
                     for mark in host.hypervisor.marks_in(&folder) {
-                        redb_recovery::create_folder(&own)
+                        private_files::create_folder(&own)
                             .map_err(|error| disk_space::failed(own.display(), &error))?;
                         place_new(&folder.join(mark), &own.join(mark))?;
                     }
@@ -320,7 +319,7 @@ impl<H: Hypervisor> VmHost<H> {
 
 /// Puts the files of a folder at their places, and returns how many of them the folder has.
 fn take_all(folder: &Path, places: &[(String, PathBuf)]) -> Result<usize> {
-    if let Some(stranger) = overlays_in(folder)?
+    if let Some(stranger) = OwnDisk::overlays_in(folder)?
         .iter()
         .find(|it| !places.iter().any(|(name, _)| it.ends_with(name)))
     {

@@ -2,20 +2,17 @@
 
 use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
+use crate::vm::backend::disk::OwnDisk;
 use blixard_rpc::{Result, Status};
 
 use super::{restore::exists, vm_host::VmHost};
-use crate::{
-    data_folder::overlays_in,
-    vm::{
-        api::{
-            Cause, Change, DesiredState, Migration, Reason, Vm, VmProcess, VmSpec, VmState,
-            validate,
-        },
-        backend::{Hypervisor, MachineId},
-        keeper::{UNPROVEN, description},
-        records::{Marks, Record, blocking, missing},
+use crate::vm::{
+    api::{
+        Cause, Change, DesiredState, Migration, Reason, Vm, VmProcess, VmSpec, VmState, validate,
     },
+    backend::{Hypervisor, MachineId},
+    keeper::{UNPROVEN, description},
+    records::{Marks, Record, blocking, missing},
 };
 
 impl<H: Hypervisor> VmHost<H> {
@@ -192,7 +189,7 @@ fn stray(
         (None, Some(pid)) => format!(
             "it runs without a record, as process {pid}: bring back its data folder and restart the node, or end the process"
         ),
-        (None, None) => match overlays_in(folder).map(|it| !it.is_empty()) {
+        (None, None) => match OwnDisk::overlays_in(folder).map(|it| !it.is_empty()) {
             Ok(false) => return None,
             Ok(true) => format!(
                 "the disks in {shown} have no record and no settings: restore newer records, or move that folder away"

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     data_folder::file_identity,
-    redb_recovery,
+    private_files,
     trash::{OpenFiles, Trash},
     vm::{
         api::VmsServer,
@@ -100,7 +100,7 @@ impl<H: Hypervisor> VmHost<H> {
         config: HostConfig,
     ) -> Result<Self> {
         let folder = folder.as_ref();
-        redb_recovery::create_folder(folder).map_err(|error| {
+        private_files::create_folder(folder).map_err(|error| {
             Status::failed_precondition(format!(
                 "the folder {} cannot be created: {error}",
                 folder.display()

@@ -5,7 +5,7 @@ use std::{fs, io::Write as _, path::Path};
 use blixard_rpc::{Result, internal::small_file};
 
 use crate::{
-    database, redb_recovery,
+    database, private_files,
     vm::{api::TransferRecord, migration::offer::read_record, records::Record},
 };
 
@@ -19,9 +19,9 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     if small_file::read(&path).is_ok_and(|it| it == content) {
         return Ok(());
     }
-    redb_recovery::create_folder(folder)?;
+    private_files::create_folder(folder)?;
     let new = path.with_extension("new");
-    let mut file = redb_recovery::create_file(&new)?;
+    let mut file = private_files::create_file(&new)?;
     file.write_all(&content)?;
     file.sync_all()?;
     Ok(fs::rename(new, path)?)

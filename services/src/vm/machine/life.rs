@@ -6,7 +6,7 @@ use blixard_rpc::{Result, Status, message};
 
 use super::{
     recovery::delay,
-    step::{Action, Observation, Request, STEPS},
+    step::{Action, Observation, Request},
     stop::{DEFAULT_GRACE, MAX_GRACE, StopPlan},
 };
 use crate::vm::api::{
@@ -21,29 +21,29 @@ use crate::vm::api::{
 /// State of the state machine.
 #[message]
 #[derive(Clone, Debug, PartialEq)]
-pub struct Life {
+pub(crate) struct Life {
     /// Current state.
-    pub state: VmState,
+    pub(crate) state: VmState,
     /// Requested state.
-    pub desired: DesiredState,
+    pub(crate) desired: DesiredState,
     /// Explains the current state.
-    pub reason: Option<Reason>,
+    pub(crate) reason: Option<Reason>,
     /// Time at which the machine entered its current state.
-    pub since: Option<SystemTime>,
+    pub(crate) since: Option<SystemTime>,
     /// Plan of the stop. Set while a stop is requested or in progress.
-    pub stop: Option<StopPlan>,
+    pub(crate) stop: Option<StopPlan>,
     /// Number of consecutive automatic restarts since the machine last counted as recovered.
-    pub recoveries: u32,
+    pub(crate) recoveries: u32,
     /// Time of the next automatic restart. Set while one is pending.
-    pub recover_at: Option<SystemTime>,
+    pub(crate) recover_at: Option<SystemTime>,
     /// Progress of the migration. Set while the machine is `Migrating`.
-    pub migration: Option<Migration>,
+    pub(crate) migration: Option<Migration>,
 }
 
 impl Life {
     /// Creates the state of a new machine.
     #[must_use]
-    pub const fn new(now: SystemTime) -> Self {
+    pub(crate) const fn new(now: SystemTime) -> Self {
         Self {
             state: Created,
             desired: DesiredState::Stopped,
@@ -58,7 +58,7 @@ impl Life {
 
     /// Creates the state of a machine that is being received from another node.
     #[must_use]
-    pub const fn receiving(mut migration: Migration, now: SystemTime) -> Self {
+    pub(crate) const fn receiving(mut migration: Migration, now: SystemTime) -> Self {
         migration.phase = MigrationPhase::Receiving;
         migration.began = Some(now);
         Self {
@@ -78,13 +78,13 @@ impl Life {
 
     /// Returns whether the machine has a process, or may have one.
     #[must_use]
-    pub const fn is_active(&self) -> bool {
+    pub(crate) const fn is_active(&self) -> bool {
         !matches!(self.state, Created | Stopped | Failed | Deleting)
     }
 
     /// Returns whether the machine is being removed because it was not received from another node. The other node still owns it.
     #[must_use]
-    pub fn was_never_here(&self) -> bool {
+    pub(crate) fn was_never_here(&self) -> bool {
         let cause = self.reason.as_ref().map(|reason| reason.cause);
         self.state == Deleting && cause == Some(Cause::NotMoved)
     }
@@ -93,7 +93,7 @@ impl Life {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if the current state does not allow the request. Nothing has changed then.
-    pub fn request(&mut self, request: Request, now: SystemTime) -> Result<bool> {
+    pub(crate) fn request(&mut self, request: Request, now: SystemTime) -> Result<bool> {
         let before = self.clone();
         match request {
             Request::Start => self.start(now)?,
@@ -227,7 +227,7 @@ impl Life {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if the current state does not allow a migration of this kind.
-    pub fn migrate(&mut self, mut migration: Migration, now: SystemTime) -> Result<bool> {
+    pub(crate) fn migrate(&mut self, mut migration: Migration, now: SystemTime) -> Result<bool> {
         use MigrationMode::{Cold, Live, Unspecified};
         if let Some(under_way) = self.migration.as_ref().filter(|_| self.state == Migrating) {
             let same = under_way.node == migration.node
@@ -280,7 +280,7 @@ impl Life {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if the machine is not being sent, or if the other node decides about the migration.
-    pub fn cancel_migration(&mut self, other_is_gone: bool) -> Result<bool> {
+    pub(crate) fn cancel_migration(&mut self, other_is_gone: bool) -> Result<bool> {
         let Some(migration) = self.migration.as_mut().filter(|_| self.state == Migrating) else {
             return refuse("is not being sent to another node");
         };
@@ -333,7 +333,7 @@ impl Life {
     }
 
     /// Applies an observation. Returns whether it changed anything. An observation that is impossible in the current state is ignored.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         seen: Observation,
         policy: Option<&RecoveryPolicy>,
@@ -475,7 +475,7 @@ impl Life {
     }
 
     /// Makes one transition that needs no action. Returns whether there was one.
-    pub fn settle(&mut self, now: SystemTime) -> bool {
+    pub(crate) fn settle(&mut self, now: SystemTime) -> bool {
         match (self.state, self.desired) {
             (Running | Paused | VmState::Unspecified, DesiredState::Stopped | Deleted) => {
                 if self.stop.is_none() {
@@ -492,7 +492,7 @@ impl Life {
 
     /// Returns the action to carry out next.
     #[must_use]
-    pub fn action(&self) -> Option<Action> {
+    pub(crate) fn action(&self) -> Option<Action> {
         match (self.state, self.desired) {
             (Starting, _) => Some(Action::Launch),
             (Running, DesiredState::Paused) => Some(Action::Pause),
@@ -540,7 +540,8 @@ impl Life {
 
     fn go(&mut self, state: VmState, reason: Option<Reason>, now: SystemTime) {
         debug_assert!(
-            STEPS.contains(&(self.state, Some(state))) || matches!(self.state, VmState::Other(_)),
+            VmState::STEPS.contains(&(self.state, Some(state)))
+                || matches!(self.state, VmState::Other(_)),
             "there is no step from {:?} to {state:?}",
             self.state
         );

@@ -23,7 +23,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 
-pub use life::Life;
-pub use recovery::delay;
-pub use step::{Action, Observation, Request, STEPS};
-pub use stop::{DEFAULT_GRACE, MAX_GRACE, PRESS_INTERVAL, QUIT_TIME, StopPhase, StopPlan};
+pub(crate) use life::Life;
+pub(crate) use recovery::delay;
+pub(crate) use step::{Action, Observation, Request};
+pub(crate) use stop::{PRESS_INTERVAL, QUIT_TIME, StopPhase, StopPlan};

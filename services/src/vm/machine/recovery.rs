@@ -10,7 +10,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// Returns the delay before the next automatic restart, after `done` consecutive restarts. Returns `None` if the policy has no attempts
 /// left.
 #[must_use]
-pub fn delay(policy: &RecoveryPolicy, done: u32) -> Option<Duration> {
+pub(crate) fn delay(policy: &RecoveryPolicy, done: u32) -> Option<Duration> {
     if done >= policy.attempts {
         return None;
     }

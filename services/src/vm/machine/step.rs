@@ -10,51 +10,53 @@ use crate::vm::api::{
     },
 };
 
-/// All transitions between two states. `None` means that the machine is gone.
-pub const STEPS: [(VmState, Option<VmState>); 35] = {
-    const UNKNOWN: VmState = VmState::Unspecified;
-    [
-        (Created, Some(Starting)),
-        (Created, Some(Deleting)),
-        (Starting, Some(Running)),
-        (Starting, Some(Failed)),
-        (Starting, Some(UNKNOWN)),
-        (Running, Some(Paused)),
-        (Running, Some(Stopping)),
-        (Running, Some(Failed)),
-        (Running, Some(Migrating)),
-        (Running, Some(UNKNOWN)),
-        (Paused, Some(Running)),
-        (Paused, Some(Stopping)),
-        (Paused, Some(Failed)),
-        (Paused, Some(UNKNOWN)),
-        (Stopping, Some(Running)),
-        (Stopping, Some(Stopped)),
-        (Stopping, Some(Failed)),
-        (Stopped, Some(Starting)),
-        (Stopped, Some(Deleting)),
-        (Failed, Some(Starting)),
-        (Failed, Some(Deleting)),
-        (Migrating, Some(Running)),
-        (Migrating, Some(Stopped)),
-        (Migrating, Some(Failed)),
-        (Migrating, Some(UNKNOWN)),
-        (Migrating, Some(Deleting)),
-        (Migrating, None),
-        (Created, Some(Migrating)),
-        (Stopped, Some(Migrating)),
-        (Failed, Some(Migrating)),
-        (UNKNOWN, Some(Running)),
-        (UNKNOWN, Some(Paused)),
-        (UNKNOWN, Some(Stopping)),
-        (UNKNOWN, Some(Failed)),
-        (Deleting, None),
-    ]
-};
+impl VmState {
+    /// All transitions between two states. `None` means that the machine is gone.
+    pub const STEPS: [(Self, Option<Self>); 35] = {
+        const UNKNOWN: VmState = VmState::Unspecified;
+        [
+            (Created, Some(Starting)),
+            (Created, Some(Deleting)),
+            (Starting, Some(Running)),
+            (Starting, Some(Failed)),
+            (Starting, Some(UNKNOWN)),
+            (Running, Some(Paused)),
+            (Running, Some(Stopping)),
+            (Running, Some(Failed)),
+            (Running, Some(Migrating)),
+            (Running, Some(UNKNOWN)),
+            (Paused, Some(Running)),
+            (Paused, Some(Stopping)),
+            (Paused, Some(Failed)),
+            (Paused, Some(UNKNOWN)),
+            (Stopping, Some(Running)),
+            (Stopping, Some(Stopped)),
+            (Stopping, Some(Failed)),
+            (Stopped, Some(Starting)),
+            (Stopped, Some(Deleting)),
+            (Failed, Some(Starting)),
+            (Failed, Some(Deleting)),
+            (Migrating, Some(Running)),
+            (Migrating, Some(Stopped)),
+            (Migrating, Some(Failed)),
+            (Migrating, Some(UNKNOWN)),
+            (Migrating, Some(Deleting)),
+            (Migrating, None),
+            (Created, Some(Migrating)),
+            (Stopped, Some(Migrating)),
+            (Failed, Some(Migrating)),
+            (UNKNOWN, Some(Running)),
+            (UNKNOWN, Some(Paused)),
+            (UNKNOWN, Some(Stopping)),
+            (UNKNOWN, Some(Failed)),
+            (Deleting, None),
+        ]
+    };
+}
 
 /// A request of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     /// Start the machine.
     Start,
     /// Ask the guest to power itself off. If it does not, it keeps running.
@@ -78,7 +80,7 @@ pub enum Request {
 
 /// An event that was observed on a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Observation {
+pub(crate) enum Observation {
     /// The guest runs.
     Running,
     /// The guest is paused. The value is the reason if the hypervisor paused the guest without a request.
@@ -107,7 +109,7 @@ pub enum Observation {
 
 /// An action that the keeper of the machine must carry out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Start the process and run its guest.
     Launch,
     /// Pause the guest.

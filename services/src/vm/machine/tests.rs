@@ -365,7 +365,7 @@ fn a_shorter_grace_counts_and_a_longer_one_does_not() {
     // An extremely long grace period is capped and does not overflow the time.
     let mut life = self::life(Running, DesiredState::Running);
     life.request(Request::Stop(Duration::MAX), at(0)).unwrap();
-    assert_eq!(life.stop.unwrap().grace, MAX_GRACE);
+    assert_eq!(life.stop.unwrap().grace, stop::MAX_GRACE);
 }
 
 #[test]
@@ -602,7 +602,7 @@ fn random_walks() {
         let mut step = |life: &Life| {
             let took = (seen, Some(life.state));
             assert!(
-                seen == life.state || STEPS.contains(&took),
+                seen == life.state || VmState::STEPS.contains(&took),
                 "seed {seed}: {took:?}"
             );
             seen = life.state;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     disk::{header_of_qcow2, next_place},
-    disk_space, redb_recovery,
+    disk_space, private_files,
     vm::{
         api::{DiskFormat, TransferDisk, TransferPart},
         backend::OwnDisk,
@@ -224,7 +224,7 @@ struct DiskWriter {
 impl DiskWriter {
     fn begin(place: OwnDisk, size_bytes: u64, keep_free_bytes: u64) -> Result<Self> {
         let failed = |error| not_written(&place.file, &error);
-        let file = redb_recovery::create_file(&place.file).map_err(failed)?;
+        let file = private_files::create_file(&place.file).map_err(failed)?;
         file.set_len(size_bytes).map_err(failed)?;
         Ok(Self {
             place,
@@ -296,7 +296,7 @@ impl DiskWriter {
 /// Creates the empty files of disks, which keep their identities while they are written.
 pub(crate) fn create(disks: &[OwnDisk]) -> Result<()> {
     disks.iter().try_for_each(|it| {
-        redb_recovery::create_file(&it.file)
+        private_files::create_file(&it.file)
             .map(drop)
             .map_err(|error| not_written(&it.file, &error))
     })

@@ -40,7 +40,7 @@ use super::{
 use crate::{
     disk,
     disk_space::free_bytes,
-    redb_recovery,
+    private_files,
     vm::{
         api::{
             DiskFormat, Hardware, Network, ResetPolicy, Snapshot, TransferDisk, TransferFile,
@@ -67,13 +67,17 @@ pub struct Qemu {
 }
 
 impl Qemu {
+    /// Names of the files beside the disks of a machine which say that the restore of a snapshot was interrupted. The disks may then be
+    /// inconsistent, so a backup contains these files.
+    pub const DISK_MARKS: [&str; 2] = [snapshot::RESTORING, snapshot::UNDO];
+
     /// Creates the folders if they do not exist. QEMU does not have to be installed until a machine is started.
     ///
     /// # Errors
     /// A folder cannot be created.
     pub fn open(mut config: QemuConfig) -> Result<Self> {
         for folder in [&mut config.run, &mut config.images] {
-            redb_recovery::create_folder(folder)
+            private_files::create_folder(folder)
                 .and_then(|()| {
                     *folder = folder.canonicalize()?;
                     Ok(())
@@ -85,7 +89,7 @@ impl Qemu {
                     ))
                 })?;
         }
-        if let Err(error) = redb_recovery::restrict(&config.run) {
+        if let Err(error) = private_files::restrict(&config.run) {
             tracing::warn!(folder = ?config.run, error = %OneLine(&error), "other users may have access to the folder of machines: make the user of this node its owner");
         }
         probe::end_left_over(&config.run);
@@ -167,7 +171,7 @@ impl Qemu {
     /// Makes sure that a machine has no process, for as long as the returned file is open.
     async fn alone(&self, id: &MachineId) -> Result<File> {
         let folder = self.folder(id.uuid);
-        redb_recovery::create_folder(&folder)
+        private_files::create_folder(&folder)
             .map_err(failed_in(&folder, "cannot create the folder"))?;
         let lock = self.lock(&folder, LOCK_PATIENCE).await;
         let lock = lock.map_err(failed_in(&folder, "cannot lock the folder"))?;
@@ -682,9 +686,11 @@ impl Hypervisor for Qemu {
             return Ok(());
         }
         let _alone = self.alone(id).await?;
-        let restoring = self.folder(id.uuid).join(snapshot::RESTORING);
-        if restoring.exists() {
-            disk::copy(&restoring, &folder.join(snapshot::RESTORING), || true)?;
+        for mark in Self::DISK_MARKS {
+            let file = self.folder(id.uuid).join(mark);
+            if file.exists() {
+                disk::copy(&file, &folder.join(mark), || true)?;
+            }
         }
         copy_all(disks, spec, folder, is_awaited).await
     }

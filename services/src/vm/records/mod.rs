@@ -21,8 +21,6 @@ pub(crate) use handle::{Records, missing};
 pub(crate) use marks::{Fault, Mark, Marks, Sighting, disk_name};
 pub(crate) use record::Record;
 pub(crate) use request::ChangeRequest;
-pub use request::MAX_REQUEST_ID_BYTES;
 pub(crate) use store::{RECORDS_FILE, Store};
-pub use watch::MAX_CHANGES_KEPT;
 pub(crate) use watch::RecordReceiver;
 pub(crate) use writer::blocking;

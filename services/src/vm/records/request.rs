@@ -7,7 +7,7 @@ use super::draft::{Answer, Draft};
 use crate::vm::api::Change;
 
 /// Maximum length of a request id, in bytes.
-pub const MAX_REQUEST_ID_BYTES: usize = 64;
+pub(crate) const MAX_REQUEST_ID_BYTES: usize = 64;
 
 /// A change that a client requested.
 #[derive(Clone, Debug)]

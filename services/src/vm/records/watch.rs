@@ -12,7 +12,7 @@ use super::record::Record;
 use crate::vm::api::{VmEvent, VmMoved, WatchResponse};
 
 /// Number of latest changes that are kept, and from which a client can continue to watch.
-pub const MAX_CHANGES_KEPT: usize = 4096;
+pub(crate) const MAX_CHANGES_KEPT: usize = 4096;
 /// Current record of a machine, and every update of it. The channel is closed when the machine is gone.
 pub(crate) type RecordReceiver = watch::Receiver<Arc<Record>>;
 

@@ -384,7 +384,7 @@ pub(crate) fn cut(message: &str, sizes: SizeLimits) -> Cow<'_, str> {
         bytes = message.len(),
         limit_bytes = sizes.status_message_bytes(),
         begins = &message[..message.floor_char_boundary(MAX_LOGGED_BYTES)],
-        "the message of a status was cut: it exceeds MAX_STATUS_MESSAGE_BYTES; log long texts, or send them as details or as a message"
+        "the message of a status was cut: it exceeds half of max_metadata_bytes; log long texts, or send them as details or as a message"
     );
     let end = end_within(message, sizes.status_message_bytes() - CUT_MARK.len()).unwrap_or(end);
     format!("{}{CUT_MARK}", &message[..end]).into()
@@ -497,7 +497,7 @@ mod tests {
         log.read_to_string(&mut lines).unwrap();
         assert_eq!(lines.lines().count(), 3, "{lines}");
         for (limit, value) in [
-            ("MAX_STATUS_MESSAGE_BYTES", "limit_bytes=4096"),
+            ("max_metadata_bytes", "limit_bytes=4096"),
             ("MAX_METADATA_BYTES", "limit_bytes=8192"),
             (
                 "`max_metadata_bytes`; send smaller details",

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     disk::place,
-    redb_recovery,
+    private_files,
     vm::{
         api::{Disk, DiskFormat, TransferDisk, VmSpec},
         backend::{OwnDisk, is_own_file},
@@ -70,7 +70,7 @@ impl WritableDisks<'_> {
             };
             let overlay = overlay_of(index as usize, disk, &self.folder);
             if let Some(file) = overlay {
-                made(redb_recovery::create_folder(&self.folder), &self.folder)?;
+                made(private_files::create_folder(&self.folder), &self.folder)?;
                 let format = DiskFormat::Qcow2;
                 return Ok(OwnDisk {
                     index,
@@ -80,7 +80,7 @@ impl WritableDisks<'_> {
             }
             let file = self.hidden(index, disk)?;
             let folder = file.parent().unwrap_or(self.images);
-            made(redb_recovery::create_folder(folder), folder)?;
+            made(private_files::create_folder(folder), folder)?;
             Ok(OwnDisk {
                 index,
                 file,

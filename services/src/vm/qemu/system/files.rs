@@ -11,7 +11,7 @@ use std::{
 use blixard_rpc::Status;
 
 use super::privileges::unprivileged;
-use crate::redb_recovery;
+use crate::private_files;
 
 /// Creates an error for an operation in the folder of a machine.
 pub(crate) fn failed_in(folder: &Path, what: &str) -> impl Fn(io::Error) -> Status {
@@ -20,8 +20,8 @@ pub(crate) fn failed_in(folder: &Path, what: &str) -> impl Fn(io::Error) -> Stat
 
 /// Creates a file that only its owner can access. An existing file is truncated, and gets the same permissions.
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {
-    let file = redb_recovery::create_file(path)?;
-    redb_recovery::restrict(path)?;
+    let file = private_files::create_file(path)?;
+    private_files::restrict(path)?;
     Ok(file)
 }
 
@@ -81,7 +81,7 @@ mod tests {
             fs::set_permissions(path, Permissions::from_mode(open)).unwrap();
         }
         write_file(&file, b"new").unwrap();
-        redb_recovery::restrict(&folder).unwrap();
+        private_files::restrict(&folder).unwrap();
         assert_eq!((mode(&folder), mode(&file)), (0o700, 0o600));
         assert_eq!(fs::read(&file).unwrap(), b"new");
         fs::remove_dir_all(folder).unwrap();
