@@ -11,13 +11,15 @@ use crate::{
     one::{Entry, STACKS, one},
     pipe, plot, relay,
     report::Report,
-    table,
+    table, width,
     work::{WORKS, Work},
 };
 
 const USAGE: &str = "\
 peers calls [--only NAME] [--list] [--rounds N]
     the main benchmark: `serve` and `connect` in two processes with two workers each, gRPC servers under h2load, and the codecs
+peers width [--only NAME] [--list] [--seed N] [--turns N] [--ours]
+    crosses shapes of messages with calls and interfaces, and prints the worst rows first. --ours leaves out the rivals, for a profile
 peers all [--rounds N] [--time MS] [--workers N] [--quick] [--only PART,..]
           [--json FILE] [--more]
     runs the other workloads on all stacks, which take turns in each round, for at most 20 minutes unless --rounds is given. PART is a prefix of `WORK STACK` or
@@ -51,6 +53,8 @@ pub(crate) fn run(counter: Option<Counter>) -> Outcome<()> {
     let command = args.next().filter(|_| !wants_help).unwrap_or("help");
     match command {
         "calls" => calls::run(&args.map(str::to_owned).collect::<Vec<_>>()),
+        "width" => width::run(&args.map(str::to_owned).collect::<Vec<_>>()),
+        width::SERVER => width::serve(args.next().ok_or(USAGE)?, args.next().ok_or(USAGE)?),
         "all" => all::all(&plan(args)?),
         "far" => far::run(&args.collect::<Vec<_>>()),
         // Internal command, which `apart` runs.

@@ -27,6 +27,7 @@ mod stack;
 mod stacks;
 mod table;
 mod tls;
+mod width;
 mod work;
 
 use std::process::ExitCode;

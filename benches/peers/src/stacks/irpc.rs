@@ -19,7 +19,7 @@ use irpc::{
     rpc_requests,
     util::AsyncReadVarintExt,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::checks::{Checks, start};
 use crate::{
@@ -112,7 +112,7 @@ async fn serve(connection: Connection, checks: Option<&'static Checks>) -> Outco
 }
 
 /// Reads the request of a new stream, like irpc-iroh.
-async fn read_request(recv: &mut RecvStream) -> Outcome<Bench> {
+pub(crate) async fn read_request<R: DeserializeOwned>(recv: &mut RecvStream) -> Outcome<R> {
     let size = recv
         .read_varint_u64()
         .await?
@@ -226,7 +226,7 @@ impl Client for irpc::Client<Bench> {
 
 /// iroh connection for irpc.
 #[derive(Clone, Debug)]
-struct Remote(Connection);
+pub(crate) struct Remote(pub Connection);
 
 impl RemoteConnection for Remote {
     fn clone_boxed(&self) -> Box<dyn RemoteConnection> {
@@ -244,4 +244,4 @@ impl RemoteConnection for Remote {
 }
 
 /// Capacity of irpc's channels within a process. It has no effect over a network.
-const QUEUE: usize = 64;
+pub(crate) const QUEUE: usize = 64;

@@ -6,7 +6,7 @@ mod iroh_headers;
 mod iroh_inline;
 mod iroh_streams;
 mod iroh_tasks;
-mod irpc;
+pub(crate) mod irpc;
 mod others;
 mod ours;
 mod ours_grpc;

@@ -1,0 +1,101 @@
+//! tonic over TCP, with its generated code.
+
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use tonic::{
+    Request, Response, Status, Streaming,
+    transport::{Channel, Server, server::TcpIncoming},
+};
+
+use super::{
+    case::{Call, Caller, Case, caller, echo, expect},
+    shapes::{
+        Shape, for_shapes,
+        pb::{self, width_client::WidthClient, width_server::WidthServer},
+    },
+};
+use crate::{Outcome, net::Net};
+
+type Answer<T> = Result<Response<T>, Status>;
+
+macro_rules! service {
+    ($($shape:ident $method:ident),*) => {
+        #[tonic::async_trait]
+        impl pb::width_server::Width for () {
+            type DownloadStream = BoxStream<'static, Result<pb::Small, Status>>;
+
+            $(async fn $method(&self, request: Request<pb::$shape>) -> Answer<pb::$shape> {
+                Ok(Response::new(request.into_inner()))
+            })*
+
+            async fn download(&self, request: Request<pb::Small>) -> Answer<Self::DownloadStream> {
+                let item = request.into_inner();
+                Ok(Response::new(stream::iter(0..item.id).map(move |_| Ok(item.clone())).boxed()))
+            }
+
+            async fn upload(&self, request: Request<Streaming<pb::Small>>) -> Answer<pb::Small> {
+                let (mut items, mut count) = (request.into_inner(), pb::Small::default());
+                while items.message().await?.is_some() {
+                    count.id += 1;
+                }
+                Ok(Response::new(count))
+            }
+        }
+
+        fn unary(case: &Case, client: WidthClient<Channel>) -> Caller {
+            match case.shape {
+                $(Shape::$shape => echo(client, case.message::<pb::$shape>(), |mut client, message| async move {
+                    Ok(client.$method(message).await?.into_inner())
+                }),)*
+            }
+        }
+    };
+}
+
+for_shapes!(service);
+
+pub(super) fn start() -> Outcome<String> {
+    let incoming = TcpIncoming::bind(Net::LOOPBACK.bind())?.with_nodelay(Some(true));
+    let address = format!("http://{}", incoming.local_addr()?);
+    let service = WidthServer::new(()).max_decoding_message_size(MAX_BYTES);
+    tokio::spawn(
+        Server::builder()
+            .add_service(service)
+            .serve_with_incoming(incoming),
+    );
+    Ok(address)
+}
+
+async fn connect(address: String) -> Outcome<WidthClient<Channel>> {
+    Ok(
+        WidthClient::new(Channel::from_shared(address)?.connect().await?)
+            .max_decoding_message_size(MAX_BYTES),
+    )
+}
+
+pub(super) async fn prepare(case: &Case, address: &str) -> Outcome<Caller> {
+    let (case, client) = (*case, connect(address.to_owned()).await?);
+    let item: pb::Small = case.message();
+    Ok(match case.call {
+        Call::Download(count) => caller((client, item), move |(mut client, item)| async move {
+            let items = client.download(pb::Small { id: count, ..item }).await?;
+            let (mut items, mut received) = (items.into_inner(), 0);
+            while items.message().await?.is_some() {
+                received += 1;
+            }
+            expect(received == count)
+        }),
+        Call::Upload(count) => caller((client, item), move |(mut client, item)| async move {
+            let items = stream::iter(0..count).map(move |_| item.clone());
+            expect(client.upload(items).await?.into_inner().id == count)
+        }),
+        Call::Connect => caller(address.to_owned(), move |address| async move {
+            unary(&case, connect(address).await?)().await
+        }),
+        _ => unary(&case, client),
+    })
+}
+
+const MAX_BYTES: usize = 10 << 20;
