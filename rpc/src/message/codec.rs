@@ -188,9 +188,12 @@ impl postcard::ser_flavors::Flavor for Append<'_> {
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        // Most numbers and lengths have one byte, which needs no call of `memcpy`.
+        // Most numbers and lengths have few bytes. With a constant length, they need no call of `memcpy`.
         match *bytes {
-            [byte] => self.0.extend_from_slice(&[byte]),
+            [a] => self.0.extend_from_slice(&[a]),
+            [a, b] => self.0.extend_from_slice(&[a, b]),
+            [a, b, c] => self.0.extend_from_slice(&[a, b, c]),
+            [a, b, c, d] => self.0.extend_from_slice(&[a, b, c, d]),
             _ => self.0.extend_from_slice(bytes),
         }
         Ok(())

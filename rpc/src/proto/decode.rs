@@ -38,8 +38,9 @@ impl<'a> Input<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        self.key = decode_key(&mut self.rest)?;
-        Ok(Some(self.key))
+        let key = take_key(&mut self.rest)?;
+        self.key = key;
+        Ok(Some(key))
     }
 
     /// Reads the value after the last key with `read`, and all values that follow it with the same key.
@@ -52,7 +53,7 @@ impl<'a> Input<'a> {
         loop {
             read(self)?;
             let mut rest = self.rest;
-            if rest.is_empty() || decode_key(&mut rest)? != key {
+            if rest.is_empty() || take_key(&mut rest)? != key {
                 return Ok(());
             }
             (self.rest, self.key) = (rest, key);
@@ -94,7 +95,7 @@ impl<'a> Input<'a> {
 
     #[inline]
     pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
-        Ok(decode_varint(&mut self.rest)?)
+        take_varint(&mut self.rest)
     }
 
     #[inline]
@@ -143,10 +144,10 @@ impl<'a> Input<'a> {
         let mut count = 0;
         loop {
             let value = match wire {
-                WireType::Varint => decode_varint(&mut rest).map(|_| 0),
+                WireType::Varint => take_varint(&mut rest).map(|_| 0),
                 WireType::SixtyFourBit => Ok(8),
                 WireType::ThirtyTwoBit => Ok(4),
-                _ => decode_varint(&mut rest),
+                _ => take_varint(&mut rest),
             };
             let after = value
                 .ok()
@@ -158,7 +159,7 @@ impl<'a> Input<'a> {
             };
             count += 1;
             rest = after;
-            if rest.is_empty() || !decode_key(&mut rest).is_ok_and(|key| key == self.key) {
+            if rest.is_empty() || !take_key(&mut rest).is_ok_and(|key| key == self.key) {
                 return count;
             }
         }
@@ -264,4 +265,104 @@ impl<'a> Input<'a> {
     }
 }
 
+/// Reads a key. The keys of the first 15 fields have one byte, and need no call of prost.
+#[inline(always)]
+fn take_key(rest: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
+    if let [key @ 8..0x80, after @ ..] = *rest {
+        let wire = match key & 7 {
+            0 => WireType::Varint,
+            1 => WireType::SixtyFourBit,
+            2 => WireType::LengthDelimited,
+            5 => WireType::ThirtyTwoBit,
+            _ => return long_key(rest),
+        };
+        *rest = after;
+        return Ok((u32::from(key >> 3), wire));
+    }
+    long_key(rest)
+}
+
+#[inline(never)]
+fn long_key(rest: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
+    Ok(decode_key(rest)?)
+}
+
+/// Reads a varint. Those with up to eight bytes are read from one word, without a branch on their length that would be hard to predict.
+#[inline(always)]
+fn take_varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
+    if let [byte @ ..0x80, after @ ..] = *rest {
+        *rest = after;
+        return Ok(u64::from(*byte));
+    }
+    if let Some(bytes) = rest.first_chunk() {
+        let word = u64::from_le_bytes(*bytes);
+        // The highest bit of the last byte is the lowest bit here.
+        let ends = !word & 0x8080_8080_8080_8080;
+        if ends != 0 {
+            *rest = &rest[ends.trailing_zeros() as usize / 8 + 1..];
+            return Ok(join_groups(word & (ends ^ (ends - 1))));
+        }
+    }
+    long_varint(rest)
+}
+
+/// Joins the lower seven bits of each byte: first within pairs of bytes, then within groups of four and of eight.
+#[inline]
+const fn join_groups(word: u64) -> u64 {
+    let word = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
+    let word = (word & 0x0000_3fff_0000_3fff) | (word & 0x3fff_0000_3fff_0000) >> 2;
+    (word & 0x0fff_ffff) | (word & 0x0fff_ffff_0000_0000) >> 4
+}
+
+#[inline(never)]
+fn long_varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
+    Ok(decode_varint(rest)?)
+}
+
 const TRUNCATED: &str = "the message ends in the middle of a value";
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+
+    #[test]
+    fn varints_of_each_length_equal_those_of_prost() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for shift in 0..64 {
+            for value in [
+                1 << shift,
+                (1 << shift) - 1,
+                u64::MAX >> shift,
+                random.u64(..) >> shift,
+            ] {
+                let (mut ours, mut theirs) = (BytesMut::new(), Vec::new());
+                crate::proto::encode::varint(value, &mut ours);
+                prost::encoding::encode_varint(value, &mut theirs);
+                assert_eq!(ours, theirs, "{value}");
+                assert_eq!(take_varint(&mut &theirs[..]).unwrap(), value);
+            }
+        }
+    }
+
+    #[test]
+    fn any_bytes_are_read_as_prost_reads_them() {
+        let mut random = fastrand::Rng::with_seed(2);
+        for _ in 0..20_000 {
+            let (len, continued) = (random.usize(..14), random.usize(..12));
+            let byte = |at| random.u8(..) | if at < continued { 0x80 } else { 0 };
+            let bytes: Vec<_> = (0..len).map(byte).collect();
+            let [mut ours, mut theirs] = [&bytes[..]; 2];
+            assert_eq!(
+                take_varint(&mut ours).ok().map(|value| (value, ours)),
+                decode_varint(&mut theirs).ok().map(|value| (value, theirs)),
+            );
+            [ours, theirs] = [&bytes[..]; 2];
+            assert_eq!(
+                take_key(&mut ours).ok().map(|key| (key, ours)),
+                decode_key(&mut theirs).ok().map(|key| (key, theirs)),
+            );
+        }
+    }
+}

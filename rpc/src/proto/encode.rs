@@ -62,14 +62,20 @@ pub(super) fn varint(value: u64, out: &mut BytesMut) {
     }
 }
 
-/// A separate function, so that [`varint`] is small enough to be inlined.
+/// A separate function, so that [`varint`] is small enough to be inlined. It writes a whole word, and removes the bytes after the last one.
 #[inline(never)]
-fn long_varint(mut value: u64, out: &mut BytesMut) {
-    while value >= 0x80 {
-        out.extend_from_slice(&[value as u8 | 0x80]);
-        value >>= 7;
+fn long_varint(value: u64, out: &mut BytesMut) {
+    const MORE: u64 = 0x8080_8080_8080_8080;
+    let word = (value & 0x0fff_ffff) | (value & 0x00ff_ffff_f000_0000) << 4;
+    let word = (word & 0x0000_3fff_0000_3fff) | (word & 0x0fff_c000_0fff_c000) << 2;
+    let word = (word & 0x007f_007f_007f_007f) | (word & 0x3f80_3f80_3f80_3f80) << 1;
+    if value >> 56 != 0 {
+        out.extend_from_slice(&(word | MORE).to_le_bytes());
+        return varint(value >> 56, out);
     }
-    out.extend_from_slice(&[value as u8]);
+    let spare = word.leading_zeros() as usize / 8;
+    out.extend_from_slice(&(word | MORE >> (8 * spare) >> 8).to_le_bytes());
+    out.truncate(out.len() - spare);
 }
 
 /// Writes bytes, preceded by their length.

@@ -9,7 +9,7 @@ use serde::{
 };
 
 /// The message that is read.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Dynamic {
     Value,
     Struct,
@@ -17,15 +17,6 @@ pub(super) enum Dynamic {
 }
 
 impl Dynamic {
-    pub(super) fn named(full_name: &str) -> Option<Self> {
-        match full_name {
-            "google.protobuf.Value" => Some(Self::Value),
-            "google.protobuf.Struct" => Some(Self::Struct),
-            "google.protobuf.ListValue" => Some(Self::List),
-            _ => None,
-        }
-    }
-
     /// Returns a `Struct` or a `ListValue`, or the `Value` that has it in this field.
     fn wrap(self, number: u32, content: Vec<u8>) -> Vec<u8> {
         if self != Self::Value {

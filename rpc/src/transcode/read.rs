@@ -3,13 +3,18 @@
 //! The deserializer of prost-reflect rounds integers and times, drops negative zero and repeated
 //! keys, and refuses several valid forms.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+    fmt,
+};
 
+use foldhash::fast::RandomState;
 use prost::{
     Message as _,
-    encoding::{WireType, encode_key, encode_varint},
+    encoding::{WireType, encode_key, encode_varint, encoded_len_varint},
 };
-use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DynamicMessage, Kind};
 use serde::{
     Deserialize, Deserializer,
     de::{
@@ -18,32 +23,36 @@ use serde::{
     },
 };
 use serde_json::value::RawValue;
+use smallvec::SmallVec;
 
 use super::{
     cbor,
-    dynamic::Dynamic,
     explain::{unknown_field, unknown_value},
-    field::{Form, content_type, has_presence},
+    plan::{Field, Form, Plan, Plans},
     scalar,
 };
 
-/// Reads the JSON of a value ([`Kind`]), of an object ([`MessageDescriptor`]) or of a [`Field`].
-pub(super) struct Reader<'a, T> {
-    pub(super) of: &'a T,
-    /// Number of enclosing messages that the current deserializer has entered.
-    pub(super) depth: u8,
+/// The settings of one conversion.
+pub(super) struct Settings<'a> {
+    pub(super) plans: &'a Plans,
     pub(super) ignores_unknown: bool,
     pub(super) expands_cbor: bool,
 }
 
-impl<T> Reader<'_, T> {
-    const fn with<'b, U>(&self, of: &'b U) -> Reader<'b, U> {
+impl Settings<'_> {
+    /// Appends the encoding of a whole message.
+    pub(super) fn read<'de, D: Deserializer<'de>>(
+        &self,
+        json: D,
+        out: &mut Vec<u8>,
+    ) -> Result<(), D::Error> {
         Reader {
-            of,
-            depth: self.depth,
-            ignores_unknown: self.ignores_unknown,
-            expands_cbor: self.expands_cbor,
+            of: self.plans.root(),
+            settings: self,
+            depth: 0,
+            out,
         }
+        .message(json)
     }
 
     /// Fails for an unknown name, unless such names are ignored.
@@ -55,26 +64,132 @@ impl<T> Reader<'_, T> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Reader<'_, Kind> {
-    /// The encoding without key and length, or `None` for an ignored value of an enum.
-    type Value = Option<Vec<u8>>;
+/// Reads the JSON of a message ([`Plan`]), of a [`Field`] or of one [`Item`], and appends its encoding.
+struct Reader<'a, T> {
+    of: &'a T,
+    settings: &'a Settings<'a>,
+    /// Number of enclosing messages that the current deserializer has entered.
+    depth: u8,
+    out: &'a mut Vec<u8>,
+}
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
-        if let Kind::Message(message) = self.of {
-            return self.with(message).message(json).map(Some);
+/// One value of a field.
+struct Item<'a> {
+    field: &'a Field,
+    /// `None` for a scalar.
+    plan: Option<&'a Plan>,
+    /// Whether the default value is left out.
+    omits_default: bool,
+}
+
+impl<T> Reader<'_, T> {
+    #[inline]
+    const fn with<'b, U>(&'b mut self, of: &'b U) -> Reader<'b, U> {
+        Reader {
+            of,
+            settings: self.settings,
+            depth: self.depth,
+            out: self.out,
         }
-        let raw = <&RawValue>::deserialize(json)?;
-        let is_string = raw.get().starts_with('"');
-        let string = is_string
-            .then(|| String::deserialize(raw))
-            .transpose()
-            .map_err(Error::custom)?;
-        let text = string.as_deref().unwrap_or_else(|| raw.get());
-        match (scalar::encode(self.of, text, is_string), self.of) {
-            (Some(encoded), _) => Ok(Some(encoded)),
-            (None, Kind::Enum(values)) if is_string => {
-                self.unknown(|| unknown_value(text, values)).map(|()| None)
+    }
+
+    /// Appends the key of a field, and returns the position of its value. One byte is reserved for a length.
+    #[inline]
+    fn open(&mut self, number: u32, wire: WireType) -> usize {
+        encode_key(number, wire, self.out);
+        if wire == WireType::LengthDelimited {
+            self.out.push(0);
+        }
+        self.out.len()
+    }
+
+    /// Completes the value that begins at `start`.
+    #[inline]
+    fn close(&mut self, number: u32, wire: WireType, start: usize) {
+        let len = self.out.len() - start;
+        match wire {
+            WireType::LengthDelimited if len < 0x80 => self.out[start - 1] = len as u8,
+            WireType::LengthDelimited => {
+                let more = encoded_len_varint(len as u64) - 1;
+                self.out.resize(start + more + len, 0);
+                self.out.copy_within(start..start + len, start + more);
+                encode_varint(len as u64, &mut &mut self.out[start - 1..start + more]);
             }
+            WireType::StartGroup => encode_key(number, WireType::EndGroup, self.out),
+            _ => {}
+        }
+    }
+
+    /// Completes a length-delimited field whose key is at `before`, or removes it if it is empty.
+    fn close_unless_empty(&mut self, number: u32, before: usize, start: usize) {
+        if self.out.len() == start {
+            self.out.truncate(before);
+        } else {
+            self.close(number, WireType::LengthDelimited, start);
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Reader<'_, Item<'_>> {
+    /// Whether the value is known. An unknown value of an enum can be ignored.
+    type Value = bool;
+
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(mut self, json: D) -> Result<bool, D::Error> {
+        let (
+            Item {
+                field,
+                plan,
+                omits_default,
+            },
+            before,
+        ) = (self.of, self.out.len());
+        // The list has the key of packed values.
+        let start = if field.is_packed {
+            before
+        } else {
+            self.open(field.number, field.wire)
+        };
+        let is_known = match plan {
+            Some(plan) => self.with(*plan).message(json).map(|()| true)?,
+            None => self.scalar(json)?,
+        };
+        let is_default = |value: &[u8]| match field.wire {
+            WireType::LengthDelimited => value.is_empty(),
+            _ => value.iter().all(|byte| *byte == 0),
+        };
+        if !is_known || *omits_default && is_default(&self.out[start..]) {
+            self.out.truncate(before);
+        } else if !field.is_packed {
+            self.close(field.number, field.wire, start);
+        }
+        Ok(is_known)
+    }
+}
+
+impl Reader<'_, Item<'_>> {
+    #[inline]
+    fn scalar<'de, D: Deserializer<'de>>(&mut self, json: D) -> Result<bool, D::Error> {
+        let (raw, kind) = (<&RawValue>::deserialize(json)?, &self.of.field.kind);
+        let string = raw
+            .get()
+            .strip_prefix('"')
+            .and_then(|text| text.strip_suffix('"'));
+        let text = match string {
+            Some(text) if text.contains('\\') => {
+                Cow::Owned(String::deserialize(raw).map_err(Error::custom)?)
+            }
+            _ => Cow::Borrowed(string.unwrap_or_else(|| raw.get())),
+        };
+        match (
+            scalar::encode(kind, &text, string.is_some(), self.out),
+            kind,
+        ) {
+            (Some(()), _) => Ok(true),
+            (None, Kind::Enum(values)) if string.is_some() => self
+                .settings
+                .unknown(|| unknown_value(&text, values))
+                .map(|()| false),
             (None, Kind::Enum(_)) => {
                 Err(Error::custom(format!("unrecognized enum value '{text}'")))
             }
@@ -83,8 +198,8 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Kind> {
     }
 }
 
-impl<'de> Reader<'_, MessageDescriptor> {
-    pub(super) fn message<D: Deserializer<'de>>(mut self, json: D) -> Result<Vec<u8>, D::Error> {
+impl<'de> Reader<'_, Plan> {
+    fn message<D: Deserializer<'de>>(mut self, json: D) -> Result<(), D::Error> {
         if self.depth == DESERIALIZER_DEPTH {
             self.depth = 0;
             return self
@@ -92,93 +207,114 @@ impl<'de> Reader<'_, MessageDescriptor> {
                 .map_err(Error::custom);
         }
         self.depth += 1;
-        if self.expands_cbor && cbor::is_cbor(self.of) {
-            return cbor::read(json);
-        }
-        if let Some(dynamic) = Dynamic::named(self.of.full_name()) {
-            return dynamic.deserialize(json);
-        }
-        let decoded = match Form::of(self.of) {
+        let plan = self.of;
+        let encoded = match plan.form {
+            _ if plan.is_cbor && self.settings.expands_cbor => cbor::read(json)?,
             Form::Object | Form::Any => return json.deserialize_map(self),
-            Form::Wrapper(field) => return self.with(&Field::of(field)).visit_some(json),
-            Form::Time => {
+            Form::Wrapper => return self.with(&plan.fields[0]).visit_some(json),
+            Form::Dynamic(dynamic) => dynamic.deserialize(json)?,
+            Form::Time | Form::Mask => {
                 let text = String::deserialize(json)?;
-                scalar::check_time(&text).map_err(Error::custom)?;
-                DynamicMessage::deserialize(self.of.clone(), text.into_deserializer())
+                if plan.form == Form::Time {
+                    scalar::check_time(&text).map_err(Error::custom)?;
+                }
+                let text = IntoDeserializer::<D::Error>::into_deserializer(text);
+                DynamicMessage::deserialize(plan.descriptor.clone(), text)?.encode_to_vec()
             }
-            Form::Other => DynamicMessage::deserialize(self.of.clone(), json),
         };
-        Ok(decoded?.encode_to_vec())
+        self.out.extend_from_slice(&encoded);
+        Ok(())
     }
 
-    fn fields<A: MapAccess<'de>>(&self, mut object: A) -> Result<Vec<u8>, A::Error> {
-        let (mut fields, mut oneofs) = (BTreeMap::new(), Vec::new());
-        while let Some(name) = object.next_key::<String>()? {
-            let Some(field) = Field::named(self.of, &name) else {
-                let known = self.of.fields().map(|it| it.json_name().to_owned());
-                self.unknown(|| unknown_field(&name, known))?;
+    fn fields<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
+        let plan = self.of;
+        let (mut seen, mut oneofs) = (
+            SmallVec::<[usize; 16]>::new(),
+            SmallVec::<[usize; 2]>::new(),
+        );
+        // The position after the highest one that was seen.
+        let mut next = 0;
+        while let Some(name) = object.next_key_seed(Name)? {
+            let Some(position) = plan.named(&name, next) else {
+                let known = plan
+                    .descriptor
+                    .fields()
+                    .map(|field| field.json_name().to_owned());
+                self.settings.unknown(|| unknown_field(&name, known))?;
                 object.next_value::<IgnoredAny>()?;
                 continue;
             };
-            let encoded = object.next_value_seed(self.with(&field))?;
-            let oneof = field.declared.and_then(|it| it.containing_oneof());
-            if let Some(oneof) = oneof.filter(|_| !encoded.is_empty()) {
+            let (field, before) = (&plan.fields[position], self.out.len());
+            object.next_value_seed(self.with(field))?;
+            if let Some(oneof) = field.oneof.filter(|_| self.out.len() > before) {
                 if oneofs.contains(&oneof) {
+                    let oneof = plan.descriptor.oneofs().nth(oneof);
+                    let name = oneof.as_ref().map_or("", |oneof| oneof.name());
                     return Err(Error::custom(format!(
-                        "multiple fields provided for oneof '{}'",
-                        oneof.name()
+                        "multiple fields provided for oneof '{name}'"
                     )));
                 }
                 oneofs.push(oneof);
             }
-            insert_once(&mut fields, field.number, encoded, &name)?;
+            if position < next && seen.contains(&position) {
+                return Err(given_twice(&name));
+            }
+            seen.push(position);
+            next = next.max(position + 1);
         }
-        Ok(join(fields))
+        Ok(())
     }
 
-    fn any<A: MapAccess<'de>>(&self, mut object: A) -> Result<Vec<u8>, A::Error> {
+    fn any<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
         // The type may follow the fields.
         let mut entries = BTreeMap::new();
         while let Some((name, value)) = object.next_entry::<String, &RawValue>()? {
-            insert_once(&mut entries, name.clone(), value, &name)?;
+            if entries.insert(name.clone(), value).is_some() {
+                return Err(given_twice(&name));
+            }
         }
         if entries.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let url = entries
             .remove("@type")
             .ok_or_else(|| Error::missing_field("@type"))?;
-        let type_url = String::deserialize(url).map_err(Error::custom)?;
-        let content = content_type(self.of, &type_url).map_err(Error::custom)?;
+        let url = String::deserialize(url).map_err(Error::custom)?;
+        let content = self.settings.plans.of_url(&url).map_err(Error::custom)?;
+        prost::encoding::string::encode(1, &url, self.out);
+        let (before, start) = (self.out.len(), self.open(2, WireType::LengthDelimited));
         // Implementations disagree on whether `Empty` has a "value".
-        let has_value = !matches!(Form::of(&content), Form::Object)
-            || (content.full_name() == "google.protobuf.Empty" && entries.contains_key("value"));
-        let value = if has_value {
+        let has_value = content.form != Form::Object
+            || (content.descriptor.full_name() == "google.protobuf.Empty"
+                && entries.contains_key("value"));
+        let read = if has_value {
             let value = entries
                 .remove("value")
                 .ok_or_else(|| Error::missing_field("value"))?;
             for name in entries.keys() {
-                self.unknown(|| unknown_field(name, ["value".to_owned()]))?;
+                self.settings
+                    .unknown(|| unknown_field(name, ["value".to_owned()]))?;
             }
-            self.with(&content).message(value)
+            self.with(&*content).message(value)
         } else {
-            self.with(&content)
+            self.with(&*content)
                 .fields(MapDeserializer::new(entries.into_iter()))
         };
-        let value = value.map_err(Error::custom)?;
-        Ok(prost_types::Any { type_url, value }.encode_to_vec())
+        read.map_err(Error::custom)?;
+        self.close_unless_empty(2, before, start);
+        Ok(())
     }
 }
 
-impl<'de> Visitor<'de> for Reader<'_, MessageDescriptor> {
-    type Value = Vec<u8>;
+impl<'de> Visitor<'de> for Reader<'_, Plan> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Vec<u8>, A::Error> {
-        match Form::of(self.of) {
+    fn visit_map<A: MapAccess<'de>>(mut self, object: A) -> Result<(), A::Error> {
+        match self.of.form {
             Form::Any => self.any(object),
             _ => self.fields(object),
         }
@@ -186,12 +322,19 @@ impl<'de> Visitor<'de> for Reader<'_, MessageDescriptor> {
 }
 
 impl<'de> DeserializeSeed<'de> for Reader<'_, Field> {
-    /// The complete encoding, which is empty if the field is omitted.
-    type Value = Vec<u8>;
+    type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Vec<u8>, D::Error> {
-        let is_cbor = self.expands_cbor && self.of.kind.as_message().is_some_and(cbor::is_cbor);
-        if !self.of.is_list && (is_cbor || scalar::accepts_null(&self.of.kind)) {
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        let is_cbor = || {
+            self.settings
+                .plans
+                .within(self.of)
+                .is_some_and(|plan| plan.is_cbor)
+        };
+        if !self.of.is_list
+            && (self.settings.expands_cbor && is_cbor() || scalar::accepts_null(&self.of.kind))
+        {
             return self.visit_some(json);
         }
         json.deserialize_option(self)
@@ -199,7 +342,7 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Field> {
 }
 
 impl<'de> Visitor<'de> for Reader<'_, Field> {
-    type Value = Vec<u8>;
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.of.is_list {
@@ -209,145 +352,109 @@ impl<'de> Visitor<'de> for Reader<'_, Field> {
         })
     }
 
-    fn visit_none<E: Error>(self) -> Result<Vec<u8>, E> {
-        Ok(Vec::new())
+    fn visit_none<E: Error>(self) -> Result<(), E> {
+        Ok(())
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<Vec<u8>, D::Error> {
+    #[inline]
+    fn visit_some<D: Deserializer<'de>>(mut self, json: D) -> Result<(), D::Error> {
         let field = self.of;
         if field.is_list {
             return json.deserialize_seq(self);
         }
-        if field.declared.as_ref().is_some_and(FieldDescriptor::is_map) {
+        if field.is_map {
             return json.deserialize_map(self);
         }
-        let mut out = Vec::new();
-        if let Some(value) = self.with(&field.kind).deserialize(json)?
-            && !field.omits(&value)
-        {
-            field.put(&value, &mut out);
-        }
-        Ok(out)
+        let plan = self.settings.plans.within(field);
+        let item = Item {
+            field,
+            plan: plan.as_deref(),
+            omits_default: !field.has_presence,
+        };
+        self.with(&item).deserialize(json).map(drop)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<u8>, A::Error> {
-        let (field, mut packed, mut out) = (self.of, Vec::new(), Vec::new());
-        while let Some(item) = list.next_element_seed(self.with(&field.kind))? {
-            match item {
-                Some(item) if field.is_packed => packed.extend(item),
-                Some(item) => field.put(&item, &mut out),
-                None => {}
-            }
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<(), A::Error> {
+        let (field, before, plan) = (self.of, self.out.len(), self.settings.plans.within(self.of));
+        let item = Item {
+            field,
+            plan: plan.as_deref(),
+            omits_default: false,
+        };
+        let packed = field
+            .is_packed
+            .then(|| self.open(field.number, WireType::LengthDelimited));
+        while list.next_element_seed(self.with(&item))?.is_some() {}
+        if let Some(start) = packed {
+            self.close_unless_empty(field.number, before, start);
         }
-        if !packed.is_empty() {
-            field.put(&packed, &mut out);
-        }
-        Ok(out)
+        Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Vec<u8>, A::Error> {
-        let part = |number| self.of.kind.as_message()?.get_field(number).map(Field::of);
-        let (keys, values) = part(1)
-            .zip(part(2))
-            .ok_or_else(|| Error::custom("the schema of the map is invalid"))?;
-        let mut entries = BTreeMap::new();
-        while let Some(name) = object.next_key::<String>()? {
-            let key = scalar::encode(&keys.kind, &name, keys.kind == Kind::String)
+    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
+        let (number, plans) = (self.of.number, self.settings.plans);
+        let entry = plans
+            .within(self.of)
+            .ok_or_else(|| Error::custom("a map has no entries"))?;
+        let (keys, field) = entry.pair().map_err(Error::custom)?;
+        let plan = plans.within(field);
+        let value = Item {
+            field,
+            plan: plan.as_deref(),
+            omits_default: false,
+        };
+        let mut seen = HashSet::<SmallVec<[u8; 16]>, RandomState>::default();
+        while let Some(name) = object.next_key_seed(Name)? {
+            let (before, start) = (self.out.len(), self.open(number, WireType::LengthDelimited));
+            let key = self.open(keys.number, keys.wire);
+            scalar::encode(&keys.kind, &name, keys.kind == Kind::String, self.out)
                 .ok_or_else(|| Error::custom(format!("invalid key '{name}'")))?;
-            if let Some(value) = object.next_value_seed(self.with(&values.kind))? {
-                let (mut entry, mut encoded) = (Vec::new(), Vec::new());
-                keys.put(&key, &mut entry);
-                values.put(&value, &mut entry);
-                self.of.put(&entry, &mut encoded);
-                insert_once(&mut entries, key, encoded, &name)?;
+            let is_new = seen.insert(SmallVec::from_slice(&self.out[key..]));
+            self.close(keys.number, keys.wire, key);
+            if object.next_value_seed(self.with(&value))? {
+                self.close(number, WireType::LengthDelimited, start);
+            } else {
+                self.out.truncate(before);
+            }
+            if !is_new {
+                return Err(given_twice(&name));
             }
         }
-        Ok(join(entries))
+        Ok(())
     }
 }
 
-/// A field or an extension.
-struct Field {
-    /// `None` for an extension.
-    declared: Option<FieldDescriptor>,
-    number: u32,
-    kind: Kind,
-    is_list: bool,
-    is_packed: bool,
-    is_group: bool,
-}
+/// Reads a key of an object, without a copy unless it has an escape.
+struct Name;
 
-impl Field {
-    fn of(field: FieldDescriptor) -> Self {
-        Self {
-            number: field.number(),
-            kind: field.kind(),
-            is_list: field.is_list(),
-            is_packed: field.is_packed(),
-            is_group: field.is_group(),
-            declared: Some(field),
-        }
-    }
+impl<'de> DeserializeSeed<'de> for Name {
+    type Value = Cow<'de, str>;
 
-    fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
-        if let Some(field) = message
-            .get_field_by_json_name(name)
-            .or_else(|| message.get_field_by_name(name))
-        {
-            return Some(Self::of(field));
-        }
-        let extension = message.get_extension_by_json_name(name)?;
-        Some(Self {
-            declared: None,
-            number: extension.number(),
-            kind: extension.kind(),
-            is_list: extension.is_list(),
-            is_packed: extension.is_packed(),
-            is_group: extension.is_group(),
-        })
-    }
-
-    /// Returns whether `value` is the default of a field without presence.
-    fn omits(&self, value: &[u8]) -> bool {
-        let is_default = match self.kind.wire_type() {
-            WireType::LengthDelimited => value.is_empty(),
-            _ => value.iter().all(|byte| *byte == 0),
-        };
-        is_default && self.declared.as_ref().is_some_and(|it| !has_presence(it))
-    }
-
-    /// Appends a value, or all values of a packed list, with the key of the field.
-    fn put(&self, value: &[u8], out: &mut Vec<u8>) {
-        let wire = match (self.is_group, self.is_packed) {
-            (true, _) => WireType::StartGroup,
-            (_, true) => WireType::LengthDelimited,
-            _ => self.kind.wire_type(),
-        };
-        encode_key(self.number, wire, out);
-        if wire == WireType::LengthDelimited {
-            encode_varint(value.len() as u64, out);
-        }
-        out.extend_from_slice(value);
-        if self.is_group {
-            encode_key(self.number, WireType::EndGroup, out);
-        }
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
+        json.deserialize_str(self)
     }
 }
 
-fn insert_once<K: Ord, V, E: Error>(
-    map: &mut BTreeMap<K, V>,
-    key: K,
-    value: V,
-    name: &str,
-) -> Result<(), E> {
-    match map.insert(key, value) {
-        Some(_) => Err(E::custom(format!("'{name}' is given twice"))),
-        None => Ok(()),
+impl<'de> Visitor<'de> for Name {
+    type Value = Cow<'de, str>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a name")
+    }
+
+    #[inline]
+    fn visit_borrowed_str<E: Error>(self, name: &'de str) -> Result<Self::Value, E> {
+        Ok(Cow::Borrowed(name))
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
+        Ok(Cow::Owned(name.to_owned()))
     }
 }
 
-fn join<K>(parts: BTreeMap<K, Vec<u8>>) -> Vec<u8> {
-    parts.into_values().collect::<Vec<_>>().concat()
+fn given_twice<E: Error>(name: &str) -> E {
+    E::custom(format!("'{name}' is given twice"))
 }
 
 /// Levels of messages after which a new deserializer reads on. serde_json stops at 128 brackets, and a message in a list takes two.

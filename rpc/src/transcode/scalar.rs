@@ -9,31 +9,33 @@ use base64::{
 use prost::encoding::encode_varint;
 use prost_reflect::Kind;
 
-/// Encodes a value without its key and its length. `text` is a string without its quotes, or any
+/// Appends a value without its key and its length. `text` is a string without its quotes, or any
 /// other JSON value. Returns `None` if the value does not match `kind`.
-pub(super) fn encode(kind: &Kind, text: &str, is_string: bool) -> Option<Vec<u8>> {
-    let signed = |number: i64| varint(number.cast_unsigned());
-    let zigzag = |number: i64| signed((number << 1) ^ (number >> 63));
-    Some(match kind {
-        Kind::String if is_string => text.into(),
-        Kind::Bytes if is_string => base64(text)?,
-        Kind::Bool if !is_string => vec![text.parse::<bool>().ok()?.into()],
+#[inline]
+pub(super) fn encode(kind: &Kind, text: &str, is_string: bool, out: &mut Vec<u8>) -> Option<()> {
+    let mut signed = |number: i64| encode_varint(number.cast_unsigned(), out);
+    let zigzag = |number: i64| (number << 1) ^ (number >> 63);
+    match kind {
+        Kind::String if is_string => out.extend_from_slice(text.as_bytes()),
+        Kind::Bytes if is_string => out.extend(base64(text)?),
+        Kind::Bool if !is_string => out.push(text.parse::<bool>().ok()?.into()),
         Kind::Enum(values) if is_string => signed(values.get_value_by_name(text)?.number().into()),
-        Kind::Enum(_) if text == "null" && accepts_null(kind) => vec![0],
+        Kind::Enum(_) if text == "null" && accepts_null(kind) => signed(0),
         Kind::Int32 | Kind::Enum(_) => signed(integer::<i32>(text)?.into()),
         Kind::Int64 => signed(integer(text)?),
-        Kind::Sint32 => zigzag(integer::<i32>(text)?.into()),
-        Kind::Sint64 => zigzag(integer(text)?),
-        Kind::Uint32 => varint(integer::<u32>(text)?.into()),
-        Kind::Uint64 => varint(integer(text)?),
-        Kind::Fixed32 => integer::<u32>(text)?.to_le_bytes().into(),
-        Kind::Fixed64 => integer::<u64>(text)?.to_le_bytes().into(),
-        Kind::Sfixed32 => integer::<i32>(text)?.to_le_bytes().into(),
-        Kind::Sfixed64 => integer::<i64>(text)?.to_le_bytes().into(),
-        Kind::Float => float::<f32>(text)?.to_le_bytes().into(),
-        Kind::Double => float::<f64>(text)?.to_le_bytes().into(),
+        Kind::Sint32 => signed(zigzag(integer::<i32>(text)?.into())),
+        Kind::Sint64 => signed(zigzag(integer(text)?)),
+        Kind::Uint32 => signed(integer::<u32>(text)?.into()),
+        Kind::Uint64 => signed(integer::<u64>(text)?.cast_signed()),
+        Kind::Fixed32 => out.extend(integer::<u32>(text)?.to_le_bytes()),
+        Kind::Fixed64 => out.extend(integer::<u64>(text)?.to_le_bytes()),
+        Kind::Sfixed32 => out.extend(integer::<i32>(text)?.to_le_bytes()),
+        Kind::Sfixed64 => out.extend(integer::<i64>(text)?.to_le_bytes()),
+        Kind::Float => out.extend(float::<f32>(text)?.to_le_bytes()),
+        Kind::Double => out.extend(float::<f64>(text)?.to_le_bytes()),
         Kind::String | Kind::Bytes | Kind::Bool | Kind::Message(_) => return None,
-    })
+    }
+    Some(())
 }
 
 /// Returns whether `null` is a value of this type, rather than the absence of a value.
@@ -63,9 +65,9 @@ pub(super) fn check_time(text: &str) -> Result<(), &'static str> {
 }
 
 /// Parses a whole number, which may have a point and an exponent.
-fn integer<T: TryFrom<i128>>(text: &str) -> Option<T> {
-    if let Ok(number) = text.parse::<i128>() {
-        return number.try_into().ok();
+fn integer<T: FromStr + TryFrom<i128>>(text: &str) -> Option<T> {
+    if let Ok(number) = text.parse() {
+        return Some(number);
     }
     // Checks the syntax.
     text.parse::<f64>().ok()?;
@@ -97,10 +99,4 @@ fn base64(text: &str) -> Option<Vec<u8>> {
         GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT),
     ];
     ENGINES.iter().find_map(|engine| engine.decode(text).ok())
-}
-
-fn varint(number: u64) -> Vec<u8> {
-    let mut out = Vec::new();
-    encode_varint(number, &mut out);
-    out
 }

@@ -1,11 +1,19 @@
 //! [`Transcoder`]: converts the messages of one type.
 
+use std::{cell::Cell, sync::Arc};
+
 use bytes::Bytes;
 use prost_reflect::MessageDescriptor;
 use serde_json::Deserializer;
 use serde_path_to_error::Track;
 
-use super::{cost::Cost, explain::mismatch, read::Reader, write::Json};
+use super::{
+    cost::{Cost, exceeded},
+    explain::mismatch,
+    plan::Plans,
+    read::Settings,
+    write::Writer,
+};
 use crate::{
     call::check_size,
     method::MAX_MESSAGE_BYTES,
@@ -20,9 +28,11 @@ pub const MAX_JSON_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 ///
 /// The input may come from untrusted peers. A conversion fails with `RESOURCE_EXHAUSTED` before it exceeds
 /// 100 levels or its [limit for memory](Self::max_decoded_bytes).
+///
+/// The first conversion studies the type. Keep the transcoder or a clone of it for further messages.
 #[derive(Clone, Debug)]
 pub struct Transcoder {
-    message: MessageDescriptor,
+    plans: Arc<Plans>,
     ignores_unknown: bool,
     emits_defaults: bool,
     expands_cbor: bool,
@@ -34,9 +44,9 @@ pub struct Transcoder {
 impl Transcoder {
     /// Creates a transcoder that rejects unknown fields, and writes one line without the fields that have their default value.
     #[must_use]
-    pub const fn new(message: MessageDescriptor) -> Self {
+    pub fn new(message: MessageDescriptor) -> Self {
         Self {
-            message,
+            plans: Arc::new(Plans::new(message)),
             ignores_unknown: false,
             emits_defaults: false,
             expands_cbor: false,
@@ -97,26 +107,35 @@ impl Transcoder {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the path of the field and its allowed values, or `RESOURCE_EXHAUSTED` if the message is too large.
     pub fn to_protobuf(&self, json: &[u8]) -> Result<Bytes> {
-        Cost::check_json(json, &self.message, self.max_decoded_bytes)?;
-        let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
-        let tracked = serde_path_to_error::Deserializer::new(&mut reader, &mut track);
-        let root = Reader {
-            of: &self.message,
-            depth: 0,
+        let message = &self.plans.root;
+        Cost::check_json(json, message, self.max_decoded_bytes)?;
+        let settings = Settings {
+            plans: &self.plans,
             ignores_unknown: self.ignores_unknown,
             expands_cbor: self.expands_cbor,
         };
-        let encoded = root
-            .message(tracked)
-            .and_then(|message| reader.end().map(|()| message))
-            .map_err(|error| {
-                Status::invalid_argument(mismatch(&self.message, &track.path(), &error))
-            })?;
-        check_size(
-            encoded.len(),
-            self.max_message_bytes,
-            self.message.full_name(),
-        )?;
+        let (mut reader, mut encoded) = (
+            Deserializer::from_slice(json),
+            Vec::with_capacity(json.len() / 2),
+        );
+        if let Err(error) = settings
+            .read(&mut reader, &mut encoded)
+            .and_then(|()| reader.end())
+        {
+            // Tracking the path copies each name, so only a second reading does that.
+            let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
+            encoded.clear();
+            let _ = settings.read(
+                serde_path_to_error::Deserializer::new(&mut reader, &mut track),
+                &mut encoded,
+            );
+            return Err(Status::invalid_argument(mismatch(
+                message,
+                &track.path(),
+                &error,
+            )));
+        }
+        check_size(encoded.len(), self.max_message_bytes, message.full_name())?;
         Ok(encoded.into())
     }
 
@@ -125,24 +144,22 @@ impl Transcoder {
     /// # Errors
     /// Returns `INTERNAL` if the message is malformed, or contains an `Any` of a type that the descriptors lack.
     pub fn to_json(&self, message: Bytes) -> Result<String> {
-        let failed = |error: &dyn std::error::Error| {
-            Status::internal(format!(
-                "cannot convert {} to JSON: {error}",
-                self.message.full_name()
-            ))
-        };
-        let message =
-            Cost::of_writing(self.max_decoded_bytes).decode(self.message.clone(), message, 1)?;
-        let json = Json {
-            of: &message,
+        let writer = Writer {
+            plans: &self.plans,
             emits_defaults: self.emits_defaults,
             expands_cbor: self.expands_cbor,
+            limit_bytes: self.max_decoded_bytes.unwrap_or(0).max(MIN_WRITING_BYTES),
+            is_exceeded: Cell::new(false),
         };
-        let written = if self.is_pretty {
-            serde_json::to_string_pretty(&json)
-        } else {
-            serde_json::to_string(&json)
-        };
-        written.map_err(|error| failed(&error))
+        writer.write(&message, self.is_pretty).map_err(|error| {
+            if writer.is_exceeded.get() {
+                return exceeded(writer.limit_bytes);
+            }
+            let name = self.plans.root.full_name();
+            Status::internal(format!("cannot convert {name} to JSON: {error}"))
+        })
     }
 }
+
+/// Lowest limit for a conversion to JSON. The message is often a server's own, and names make it many times larger.
+const MIN_WRITING_BYTES: usize = 384 << 20;

@@ -159,12 +159,16 @@ pub(crate) const MIN_COMPRESSED_BYTES: usize = 128;
 
 #[cfg(feature = "compression")]
 mod codecs {
-    use std::io::{Read, Result, Write};
+    use std::{
+        cell::RefCell,
+        io::{Read, Result, Write},
+    };
 
     use flate2::{
         Compression,
         write::{GzEncoder, ZlibEncoder},
     };
+    use zstd::bulk::Compressor;
 
     use super::Encoding;
     use crate::call::payload::inflate::{Inflater, Output};
@@ -172,6 +176,11 @@ mod codecs {
     /// Base-2 logarithm of the maximum window size of a `zstd` message. 8 MiB is the size that [RFC
     /// 8878](https://www.rfc-editor.org/rfc/rfc8878#section-3.1.1.1.2) recommends every decoder to support.
     const MAX_WINDOW_LOG: u32 = 23;
+
+    thread_local! {
+        /// Creating the tables takes three times as long as compressing 1 KiB. They grow to 1.3 MiB for large messages.
+        static ZSTD: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
+    }
 
     pub(crate) fn compress(encoding: Encoding, message: &[u8]) -> Result<Vec<u8>> {
         match encoding {
@@ -185,7 +194,11 @@ mod codecs {
                 encoder.write_all(message)?;
                 encoder.finish()
             }
-            Encoding::Zstd => zstd::bulk::compress(message, zstd::DEFAULT_COMPRESSION_LEVEL),
+            Encoding::Zstd => ZSTD.with_borrow_mut(|kept| {
+                let new = || Compressor::new(zstd::DEFAULT_COMPRESSION_LEVEL);
+                let compressor = kept.take().map_or_else(new, Ok)?;
+                kept.insert(compressor).compress(message)
+            }),
         }
     }
 

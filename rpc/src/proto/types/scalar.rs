@@ -94,10 +94,10 @@ scalar!(isize, Int64, Varint, "i64",
     put(value, out) varint(value as u64, out),
     take(input) narrow(input.varint()? as i64));
 scalar!(f32, Float, ThirtyTwoBit, "f32",
-    put(value, out) out.put_f32_le(value),
+    put(value, out) out.extend_from_slice(&value.to_le_bytes()),
     take(input) Ok(Self::from_le_bytes(input.fixed()?)), bits to_bits);
 scalar!(f64, Double, SixtyFourBit, "f64",
-    put(value, out) out.put_f64_le(value),
+    put(value, out) out.extend_from_slice(&value.to_le_bytes()),
     take(input) Ok(Self::from_le_bytes(input.fixed()?)), bits to_bits);
 scalar!(u8, Uint32, Varint, "u8",
     put(value, out) varint(u64::from(value), out),

@@ -2,11 +2,18 @@
 
 use blixard_rpc::{
     Code,
-    transcode::{Transcoder, decode_file, prost_reflect::DescriptorPool},
+    transcode::{
+        Transcoder, decode_file,
+        prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor},
+    },
 };
 use prost::Message as _;
 
 fn transcoder(name: &str) -> Transcoder {
+    Transcoder::new(descriptor(name))
+}
+
+fn descriptor(name: &str) -> MessageDescriptor {
     let source = r#"
         syntax = "proto3";
         import "google/protobuf/any.proto";
@@ -25,7 +32,7 @@ fn transcoder(name: &str) -> Transcoder {
             .into(),
     )
     .unwrap();
-    Transcoder::new(pool.get_message_by_name(name).unwrap())
+    pool.get_message_by_name(name).unwrap()
 }
 
 #[test]
@@ -38,6 +45,63 @@ fn all_spellings_result_in_canonical_json() {
             .unwrap(),
         r#"{"bigNumber":"9007199254740993","data":"/w==","mood":"KIND","within":"1.500s","any":{"@type":"type.googleapis.com/All","mood":"KIND"},"ratio":"NaN"}"#
     );
+}
+
+/// Protobuf merges messages that follow each other: lists grow, the last scalar, key and variant count, and nested messages are merged.
+#[test]
+fn repeated_and_unordered_fields_are_merged_as_in_prost_reflect() {
+    let parts = [
+        r#"{"more": [{}, {"no": true}]}"#,
+        r#"{"bigNumber": -7, "data": "AQI=", "small": 1.5}"#,
+        r#"{"mood": "KIND", "yes": false}"#,
+        r#"{"no": false, "ratio": 1e300}"#,
+        r#"{"moods": {"1": "KIND", "4000000000": "CALM"}}"#,
+        r#"{"moods": {"1": "CALM", "0": "KIND"}}"#,
+        r#"{"next": {"yes": true, "more": [{}], "within": "2s"}}"#,
+        r#"{"next": {"no": true, "next": {}, "within": "0.5s"}}"#,
+        r#"{"at": "2031-05-06T07:08:09.010Z", "any": {"@type": "a/All", "mood": "KIND"}}"#,
+    ];
+    let (all, descriptor) = (transcoder("All"), descriptor("All"));
+    let json = |message: &DynamicMessage| serde_json::to_value(message).unwrap();
+    let mut parts = parts
+        .map(|part| part.replace("a/All", "type.googleapis.com/All"))
+        .map(|part| {
+            let ours = all.to_protobuf(part.as_bytes()).unwrap();
+            let theirs = DynamicMessage::deserialize(
+                descriptor.clone(),
+                &mut serde_json::Deserializer::from_str(&part),
+            );
+            let decoded = DynamicMessage::decode(descriptor.clone(), ours.clone());
+            assert_eq!(json(&decoded.unwrap()), json(&theirs.unwrap()), "{part}");
+            ours.to_vec()
+        })
+        .to_vec();
+    // Explicit defaults, and an unknown field and group.
+    parts.push(vec![
+        2 << 3,
+        0,
+        3 << 3 | 2,
+        0,
+        14 << 3,
+        1,
+        15 << 3 | 3,
+        8,
+        1,
+        15 << 3 | 4,
+    ]);
+    let count = parts.len();
+    for index in 0..count.pow(3) {
+        let message = [index, index / count, index / count / count]
+            .map(|at| &parts[at % count][..])
+            .concat();
+        let theirs = DynamicMessage::decode(descriptor.clone(), &message[..]).unwrap();
+        let ours = all.to_json(message.into()).unwrap();
+        assert_eq!(
+            ours.parse::<serde_json::Value>().unwrap(),
+            json(&theirs),
+            "{index}"
+        );
+    }
 }
 
 #[test]
@@ -190,7 +254,11 @@ fn hostile_messages_exhaust_neither_the_stack_nor_the_memory() {
         transcoder("google.protobuf.FieldMask")
             .to_protobuf(format!("{:?}", "a,".repeat(3_000_000)).as_bytes())
             .unwrap_err(),
-        all.to_json([10, 0].repeat(1_000_000).into()).unwrap_err(),
+        // With its defaults, each of these empty messages takes more than 70 bytes.
+        all.clone()
+            .emit_defaults(true)
+            .to_json([10, 0].repeat(4_000_000).into())
+            .unwrap_err(),
         transcoder("google.protobuf.Any")
             .to_json((0..5000).fold(Vec::new(), wrap).into())
             .unwrap_err(),

@@ -26,7 +26,7 @@ use crate::{
     method::{MAX_MESSAGE_BYTES, Shape},
     server::{Router, execute},
     status::{Result, Status},
-    transcode::{MAX_JSON_BYTES, Transcoder, claim_in_advance},
+    transcode::{MAX_JSON_BYTES, claim_in_advance},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{Inbound, headers::is_grpc},
@@ -193,10 +193,9 @@ impl Server<'_> {
         let is_stream = known
             .map(|method| method.shape != Shape::Unary)
             .or_else(|| {
-                described
-                    .as_ref()
-                    .ok()
-                    .map(|it| it.is_client_streaming() || it.is_server_streaming())
+                described.as_ref().ok().map(|described| {
+                    described.method.is_client_streaming() || described.method.is_server_streaming()
+                })
             });
         let json = match described {
             Err(status)
@@ -211,7 +210,11 @@ impl Server<'_> {
                     .reject(request, ConnectBody::error(StatusCode::NOT_FOUND, &status))
                     .await;
             }
-            _ if parts.method == Method::GET && !described.as_ref().is_ok_and(get::allows) => {
+            _ if parts.method == Method::GET
+                && !described
+                    .as_ref()
+                    .is_ok_and(|described| get::allows(&described.method)) =>
+            {
                 return self.reject(request, only_post()).await;
             }
             _ if is_foreign_get => {
@@ -236,8 +239,8 @@ impl Server<'_> {
         };
 
         // The server behind a relay may have other types than the descriptors with which the JSON is converted.
-        if let Some(method) = json.as_ref().filter(|_| known.is_none()) {
-            claim_in_advance(method, &mut request);
+        if let Some(described) = json.as_ref().filter(|_| known.is_none()) {
+            claim_in_advance(&described.method, &mut request);
         }
 
         let factor = if format.is_json {
@@ -254,8 +257,10 @@ impl Server<'_> {
         request.body = Body::stream(Messages {
             inbound,
             unframed: (!format.is_stream).then(Vec::new),
-            json: json.as_ref().map(|method| {
-                Transcoder::new(method.input())
+            json: json.as_ref().map(|described| {
+                described
+                    .requests
+                    .clone()
                     .ignore_unknown(self.protocol.ignores_unknown)
                     .max_message_bytes(limit_bytes)
                     .max_decoded_bytes(decoded_bytes)
@@ -263,7 +268,7 @@ impl Server<'_> {
             limit_bytes,
         });
         let json =
-            json.map(|method| Transcoder::new(method.output()).max_decoded_bytes(decoded_bytes));
+            json.map(|described| described.responses.clone().max_decoded_bytes(decoded_bytes));
         let body = ConnectBody::new(
             json,
             self.options.response_encoding(accepted.as_ref()),

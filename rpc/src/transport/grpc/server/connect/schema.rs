@@ -1,6 +1,10 @@
 //! [`ConnectProtocol`]: the descriptors with which a server converts JSON.
 
-use std::{collections::HashMap, fmt, sync::OnceLock};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
@@ -10,15 +14,33 @@ use crate::{
     proto::partition,
     server::Router,
     status::{Result, Status},
-    transcode::{descriptors, find_method},
+    transcode::{Transcoder, descriptors, find_method},
 };
 
 pub(crate) struct ConnectProtocol {
-    /// Services of the router. Described at the first call.
-    own: OnceLock<HashMap<&'static str, Result<DescriptorPool>>>,
+    /// Methods of the router by their paths. Described at the first call.
+    own: OnceLock<rustc_hash::FxHashMap<&'static str, Result<Arc<Described>>>>,
     /// Returns the services of the router's fallback.
     forwarded: Box<dyn Fn() -> BoxFuture<'static, Result<DescriptorPool>> + Send + Sync>,
     pub(super) ignores_unknown: bool,
+}
+
+/// The schema of a method, and the transcoders for its messages.
+pub(super) struct Described {
+    pub(super) method: MethodDescriptor,
+    pub(super) requests: Transcoder,
+    pub(super) responses: Transcoder,
+}
+
+impl Described {
+    fn find(pool: &DescriptorPool, path: &str) -> Result<Arc<Self>> {
+        let method = find_method(pool, path).ok_or_else(no_schema)?;
+        Ok(Arc::new(Self {
+            requests: Transcoder::new(method.input()),
+            responses: Transcoder::new(method.output()),
+            method,
+        }))
+    }
 }
 
 impl ConnectProtocol {
@@ -43,19 +65,14 @@ impl ConnectProtocol {
         &self,
         router: &Router,
         method: &Method,
-    ) -> Result<MethodDescriptor> {
-        let pool = match method {
+    ) -> Result<Arc<Described>> {
+        match method {
             Method::Known(known) => {
                 let own = self.own.get_or_init(|| describe_each(router));
-                own.get((known.service)().name)
-                    .cloned()
-                    .transpose()?
-                    .unwrap_or_default()
+                own.get(known.path).ok_or_else(no_schema)?.clone()
             }
-            Method::Path(_) => (self.forwarded)().await?,
-        };
-        find_method(&pool, method.path())
-            .ok_or_else(|| Status::unimplemented("the server has no schema of this method to convert JSON; check the path, which has the form /package.Service/Method, or send protobuf"))
+            Method::Path(path) => Described::find(&(self.forwarded)().await?, path),
+        }
     }
 }
 
@@ -65,15 +82,28 @@ impl fmt::Debug for ConnectProtocol {
     }
 }
 
-/// Returns the descriptors for each service. Services share them where possible, because an `Any`
-/// may contain a message of another service.
-fn describe_each(router: &Router) -> HashMap<&'static str, Result<DescriptorPool>> {
+/// Describes each method. Services share their descriptors where possible, because an `Any` may contain a message of another service.
+fn describe_each(router: &Router) -> rustc_hash::FxHashMap<&'static str, Result<Arc<Described>>> {
     let services: Vec<_> = router.services().collect();
     let (shared, others) = partition(&services, descriptors);
-    let mut pools: HashMap<_, _> = services
+    let apart: HashMap<_, _> = others
         .iter()
-        .map(|it| (it.name, Ok(shared.clone())))
+        .map(|(service, _)| (service.name, descriptors(&[service])))
         .collect();
-    pools.extend(others.iter().map(|(it, _)| (it.name, descriptors(&[it]))));
-    pools
+    let shared = Ok(shared);
+    let methods = services.iter().flat_map(|service| {
+        let pool = apart.get(service.name).unwrap_or(&shared);
+        let find = |path| Described::find(pool.as_ref().map_err(Status::clone)?, path);
+        service
+            .methods
+            .iter()
+            .map(move |method| (method.path, find(method.path)))
+    });
+    methods.collect()
+}
+
+fn no_schema() -> Status {
+    Status::unimplemented(
+        "the server has no schema of this method to convert JSON; check the path, which has the form /package.Service/Method, or send protobuf",
+    )
 }
