@@ -18,6 +18,10 @@ mod support;
 mod transport {
     pub mod grpc {
         pub(crate) use crate::frame_scanner as http2;
+
+        pub mod config {
+            pub const MAX_FRAME_BYTES: u32 = 65 * 1024;
+        }
     }
 }
 

@@ -171,7 +171,7 @@ fn lists(data: &[u8]) {
 /// Reads the file `revoked`. All its keys must stay removed after another removal is saved.
 fn revoked_keys(data: &[u8]) {
     support::file("revoked", data);
-    let open = || revoked::Revoked::open(support::folder());
+    let open = || revoked::Revoked::open(support::folder(), None);
     let Ok(mut revoked) = open() else { return };
     let (mut before, mut after) = (Admission::default(), Admission::default());
     revoked.complete(&mut before, None);
@@ -189,6 +189,6 @@ fn omitted(text: &str) {
     for path in [text, format::OMITTED] {
         omissions.note(Path::new(path), text.as_bytes()).unwrap();
     }
-    let report = omissions.report().unwrap().unwrap_or_default();
+    let report = omissions::report("x", &omissions.lines().unwrap());
     assert!(report.chars().all(|it| it == '\n' || !it.is_control()));
 }

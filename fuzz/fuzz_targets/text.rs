@@ -152,7 +152,7 @@ fn disks(text: &str) {
     let matches = command.try_get_matches_from(arguments).unwrap();
     let chosen = disk_files::DiskFiles::from_arg_matches(&matches).unwrap();
     let mut vm = vm::Vm::with_disks(images);
-    if chosen.apply(&mut vm, &[1]).is_ok() {
+    if chosen.apply(&mut vm, &[1], &mut Vec::new()).is_ok() {
         assert_eq!(vm.spec.disks.len(), files.lines().count());
         for disk in vm.spec.disks {
             assert!(files.lines().any(|it| it.ends_with(&disk.image)));

@@ -23,6 +23,7 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 ///
 /// The defaults suit election timeouts of one second or more. Set [`election_timeout`](Self::election_timeout) to the engine's own value.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct TransportConfig {
     /// Name of the cluster, 1 to [`MAX_CLUSTER_BYTES`] bytes long. The transport refuses messages from other clusters.
     pub cluster: String,
@@ -77,6 +78,16 @@ pub struct QueueLimits {
     pub bytes: usize,
 }
 
+impl Default for QueueLimits {
+    /// Returns the limits of the queue of log messages: 4096 messages, and 32 MiB.
+    fn default() -> Self {
+        Self {
+            messages: 4096,
+            bytes: 32 * 1024 * 1024,
+        }
+    }
+}
+
 /// Settings for sending and receiving snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotConfig {
@@ -119,10 +130,7 @@ impl TransportConfig {
                 messages: 1024,
                 bytes: 4 * 1024 * 1024,
             },
-            log_append: QueueLimits {
-                messages: 4096,
-                bytes: 32 * 1024 * 1024,
-            },
+            log_append: QueueLimits::default(),
             in_flight: QueueLimits {
                 messages: 4096,
                 bytes: 8 * 1024 * 1024,

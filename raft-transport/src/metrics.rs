@@ -14,6 +14,7 @@ use crate::{
 
 /// Status of a member.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PeerStatus {
     /// Id of the member.
     pub id: MemberId,
@@ -25,6 +26,7 @@ pub struct PeerStatus {
 
 /// Status of a member in one class.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct ClassStatus {
     /// Class to which the status applies.
     pub class: Class,

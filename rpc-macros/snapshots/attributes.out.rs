@@ -59,13 +59,13 @@ use ::blixard_rpc::ConnectClient as _;
 #[allow(deprecated)]
 const _: () = {
     use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
-    static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
+    static __SERVICE: __rpc::ServiceDescriptor = __rpc::ServiceDescriptor::new(
             "demo.v1.Everything",
             "Service whose methods have all settings.",
             __METHODS,
         )
         .with_deprecated();
-    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
+    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::MethodDescriptor::all_of(
         __of_Attributes::AttributesService::descriptor,
         [
             __rpc::of!([()] [()] in Result < (), Failure >)

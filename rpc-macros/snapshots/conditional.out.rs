@@ -34,12 +34,12 @@ struct ConditionalExtraRequest {
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
-    static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
+    static __SERVICE: __rpc::ServiceDescriptor = __rpc::ServiceDescriptor::new(
         "Conditional",
         "",
         __METHODS,
     );
-    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
+    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::MethodDescriptor::all_of(
         __of_Conditional::ConditionalService::descriptor,
         [
             __rpc::of!([()] [()] in Result < () >)

@@ -9,8 +9,12 @@ pub trait Empty: ::core::marker::Send + ::core::marker::Sync + 'static {}
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
-    static __SERVICE: __rpc::ServiceDescriptor = __rpc::service("Empty", "", __METHODS);
-    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
+    static __SERVICE: __rpc::ServiceDescriptor = __rpc::ServiceDescriptor::new(
+        "Empty",
+        "",
+        __METHODS,
+    );
+    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::MethodDescriptor::all_of(
         __of_Empty::EmptyService::descriptor,
         [],
     );

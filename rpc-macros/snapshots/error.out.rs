@@ -33,7 +33,7 @@ const _: () = {
         fn from_status(status: __rpc::Status) -> Self {
             match (
                 status.code(),
-                __rpc::sent_variant::<Self, __BankErrorDetail>(&status),
+                <__BankErrorDetail as __rpc::ErrorMessage>::sent_in::<Self>(&status),
             ) {
                 (
                     __rpc::Code::NotFound,
@@ -78,12 +78,12 @@ const _: () = {
                     )
                 }
                 BankError::Other(status) => {
-                    return __rpc::other_status::<
-                        __BankErrorDetail,
-                    >(::core::convert::Into::into(status));
+                    return <__BankErrorDetail as __rpc::ErrorMessage>::other_status(
+                        ::core::convert::Into::into(status),
+                    );
                 }
             };
-            __rpc::with_variant(printed.status(code, text), &detail)
+            __rpc::ErrorMessage::add_to(&detail, printed.status(code, text))
         }
     }
     impl ::core::convert::From<__rpc::Status> for BankError {

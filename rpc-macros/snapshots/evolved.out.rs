@@ -103,7 +103,7 @@ const _: () = {
         }
     }
     ::blixard_rpc::__nested!(OrderV1);
-    ::blixard_rpc::__message!(OrderV1);
+    ::blixard_rpc::__message!(FIELDS : OrderV1);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -158,7 +158,7 @@ const _: () = {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
             __out: __S,
-        ) -> __rpc::serial::Written<__S> {
+        ) -> __rpc::Result<__S::Ok, __S::Error> {
             match self {
                 Self::Open => __out.serialize_unit_variant("State", 0, "Open"),
                 Self::Sent => __out.serialize_unit_variant("State", 1, "Sent"),
@@ -172,7 +172,7 @@ const _: () = {
         fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::variants(__input, "State")
+            __rpc::serial::Variants::read_enum(__input, "State")
         }
     }
     impl __rpc::serial::Variants for State {
@@ -198,12 +198,12 @@ const _: () = {
                     >>::read_variant(__input)
                         .map(Self::Other)
                 }
-                _ => __rpc::serial::unknown_variant("State"),
+                _ => __rpc::serial::Variants::no_variant("State"),
             }
         }
     }
     ::blixard_rpc::__enumeration!(State);
-    ::blixard_rpc::__single!(State);
+    ::blixard_rpc::__message!(PLAIN : State);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -265,20 +265,14 @@ const _: () = {
         const NOTES: &'static [__rpc::Note] = &[__rpc::Note::Chosen(1, 2)];
         fn put_fields(&self, out: &mut __rpc::Output<'_>) {
             match self {
-                Self::Moved { .. } => {
-                    __rpc::put_nested(
-                        1,
-                        out,
-                        |out| __rpc::record::put::<1, _>(self, out),
-                    )
-                }
+                Self::Moved { .. } => __rpc::record::Variant::<1>::put(self, out),
                 Self::Lost => <() as __rpc::Value>::put_always(&(), 2, out),
             }
         }
         fn take_fields(
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            match __rpc::take_choice(input)? {
+            match __rpc::Choice::take_choice(input)? {
                 ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
                 ::core::option::Option::None => {
                     __rpc::Result::Err(__rpc::DecodeError::unset("Event"))
@@ -290,7 +284,7 @@ const _: () = {
             &mut self,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            __rpc::merge_choice(self, input)
+            __rpc::Choice::merge_choice(self, input)
         }
     }
     impl __rpc::Choice for Event {
@@ -304,10 +298,9 @@ const _: () = {
             let taken = match tag {
                 1 => {
                     field = "moved";
-                    __rpc::record::take_variant::<
+                    __rpc::record::Variant::<
                         1,
-                        _,
-                    >(
+                    >::take(
                         match old {
                             ::core::option::Option::Some(Self::Moved { .. }) => old,
                             _ => ::core::option::Option::None,
@@ -321,7 +314,7 @@ const _: () = {
                     <() as __rpc::Value>::take_as_field(wire, input)
                         .map(|()| ::core::option::Option::Some(Self::Lost))
                 }
-                _ => return __rpc::unchanged(input.skip(tag, wire)),
+                _ => return __rpc::Choice::unchanged(input.skip(tag, wire)),
             };
             taken.map_err(|error| error.within("Event", field))
         }
@@ -391,10 +384,10 @@ const _: () = {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
             __out: __S,
-        ) -> __rpc::serial::Written<__S> {
+        ) -> __rpc::Result<__S::Ok, __S::Error> {
             match self {
                 Self::Moved { .. } => {
-                    __rpc::record::write_variant::<1, _, _>(self, 0, "Moved", __out)
+                    __rpc::record::Variant::<1>::write(self, 0, "Moved", __out)
                 }
                 Self::Lost => __out.serialize_unit_variant("Event", 1, "Lost"),
             }
@@ -402,7 +395,7 @@ const _: () = {
         fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::variants(__input, "Event")
+            __rpc::serial::Variants::read_enum(__input, "Event")
         }
     }
     impl __rpc::serial::Variants for Event {
@@ -413,14 +406,14 @@ const _: () = {
             __input: __A,
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
-                0 => __rpc::record::read_variant::<1, _, _>(__input),
+                0 => __rpc::record::Variant::<1>::read(__input),
                 1 => __input.unit_variant().map(|()| Self::Lost),
-                _ => __rpc::serial::unknown_variant("Event"),
+                _ => __rpc::serial::Variants::no_variant("Event"),
             }
         }
     }
     ::blixard_rpc::__nested!(Event);
-    ::blixard_rpc::__message!(Event);
+    ::blixard_rpc::__message!(FIELDS : Event);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]

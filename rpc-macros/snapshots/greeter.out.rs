@@ -51,12 +51,12 @@ pub struct GreeterGreetRequest {
 use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen::{self as __rpc, Otherwise as _};
-    static __SERVICE: __rpc::ServiceDescriptor = __rpc::service(
+    static __SERVICE: __rpc::ServiceDescriptor = __rpc::ServiceDescriptor::new(
         "demo.v1.Greeter",
         "Greets people.",
         __METHODS,
     );
-    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::methods(
+    static __METHODS: &[__rpc::MethodDescriptor] = &__rpc::MethodDescriptor::all_of(
         __of_Greeter::GreeterService::descriptor,
         [
             __rpc::of!([GreeterGreetRequest] [Greeting] in Result < Greeting >)

@@ -22,9 +22,7 @@ const _: () = {
                         "old",
                         "",
                         5,
-                        <Option<
-                            pb::Old,
-                        > as __rpc::Sendable<__rpc::prost_field::Prost<_>>>::field_type,
+                        <Option<pb::Old> as __rpc::Sendable<__rpc::Prost<_>>>::field_type,
                     ),
                 ],
             ),
@@ -44,9 +42,7 @@ const _: () = {
             <u64 as __rpc::Sendable>::emit_field(&self.at, 4, __sink);
             <Option<
                 pb::Old,
-            > as __rpc::Sendable<
-                __rpc::prost_field::Prost<_>,
-            >>::emit_field(&self.old, 5, __sink);
+            > as __rpc::Sendable<__rpc::Prost<_>>>::emit_field(&self.old, 5, __sink);
         }
         #[inline]
         fn assemble<'__de, __S: __rpc::record::Source<'__de>>(
@@ -76,7 +72,7 @@ const _: () = {
                             <Option<
                                 pb::Old,
                             > as __rpc::Sendable<
-                                __rpc::prost_field::Prost<_>,
+                                __rpc::Prost<_>,
                             >>::read_field(&mut __slots.2, __source)
                         }
                         _ => __S::skip(__source),
@@ -88,7 +84,7 @@ const _: () = {
             <Option<
                 pb::Old,
             > as __rpc::Sendable<
-                __rpc::prost_field::Prost<_>,
+                __rpc::Prost<_>,
             >>::complete_field(&mut __slots.2, __source);
             if let ::core::option::Option::Some(__error) = __S::error(__source) {
                 return __rpc::Result::Err(__error);
@@ -125,7 +121,7 @@ const _: () = {
                     return <Option<
                         pb::Old,
                     > as __rpc::Sendable<
-                        __rpc::prost_field::Prost<_>,
+                        __rpc::Prost<_>,
                     >>::merge_field(&mut self.old, __wire, __input);
                 }
                 _ => {}
@@ -134,7 +130,7 @@ const _: () = {
         }
     }
     ::blixard_rpc::__nested!(Greeting);
-    ::blixard_rpc::__message!(Greeting);
+    ::blixard_rpc::__message!(FIELDS : Greeting);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -187,7 +183,7 @@ const _: () = {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
             __out: __S,
-        ) -> __rpc::serial::Written<__S> {
+        ) -> __rpc::Result<__S::Ok, __S::Error> {
             match self {
                 Self::Red => __out.serialize_unit_variant("Color", 0, "Red"),
                 Self::DarkBlue => __out.serialize_unit_variant("Color", 1, "DarkBlue"),
@@ -201,7 +197,7 @@ const _: () = {
         fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::variants(__input, "Color")
+            __rpc::serial::Variants::read_enum(__input, "Color")
         }
     }
     impl __rpc::serial::Variants for Color {
@@ -227,12 +223,12 @@ const _: () = {
                     >>::read_variant(__input)
                         .map(Self::Other)
                 }
-                _ => __rpc::serial::unknown_variant("Color"),
+                _ => __rpc::serial::Variants::no_variant("Color"),
             }
         }
     }
     ::blixard_rpc::__enumeration!(Color);
-    ::blixard_rpc::__single!(Color);
+    ::blixard_rpc::__message!(PLAIN : Color);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -305,13 +301,7 @@ const _: () = {
         fn put_fields(&self, out: &mut __rpc::Output<'_>) {
             match self {
                 Self::Started => <() as __rpc::Value>::put_always(&(), 1, out),
-                Self::Moved { .. } => {
-                    __rpc::put_nested(
-                        2,
-                        out,
-                        |out| __rpc::record::put::<2, _>(self, out),
-                    )
-                }
+                Self::Moved { .. } => __rpc::record::Variant::<2>::put(self, out),
                 Self::Painted(f0) => {
                     <Color as __rpc::Sendable<
                         __rpc::Way<{ __rpc::PRESENT }>,
@@ -323,7 +313,7 @@ const _: () = {
         fn take_fields(
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<Self, __rpc::DecodeError> {
-            match __rpc::take_choice(input)? {
+            match __rpc::Choice::take_choice(input)? {
                 ::core::option::Option::Some(value) => __rpc::Result::Ok(value),
                 ::core::option::Option::None => __rpc::Result::Ok(Self::Unknown),
             }
@@ -333,7 +323,7 @@ const _: () = {
             &mut self,
             input: &mut __rpc::Input<'_>,
         ) -> __rpc::Result<(), __rpc::DecodeError> {
-            __rpc::merge_choice(self, input)
+            __rpc::Choice::merge_choice(self, input)
         }
     }
     impl __rpc::Choice for Event {
@@ -352,10 +342,9 @@ const _: () = {
                 }
                 2 => {
                     field = "moved";
-                    __rpc::record::take_variant::<
+                    __rpc::record::Variant::<
                         2,
-                        _,
-                    >(
+                    >::take(
                         match old {
                             ::core::option::Option::Some(Self::Moved { .. }) => old,
                             _ => ::core::option::Option::None,
@@ -368,7 +357,7 @@ const _: () = {
                     field = "painted";
                     match old {
                         ::core::option::Option::Some(Self::Painted(f0)) => {
-                            __rpc::unchanged(
+                            __rpc::Choice::unchanged(
                                 <Color as __rpc::Sendable<
                                     __rpc::Way<{ __rpc::PRESENT }>,
                                 >>::merge_field(f0, wire, input),
@@ -382,7 +371,7 @@ const _: () = {
                         }
                     }
                 }
-                _ => return __rpc::unchanged(input.skip(tag, wire)),
+                _ => return __rpc::Choice::unchanged(input.skip(tag, wire)),
             };
             taken.map_err(|error| error.within("Event", field))
         }
@@ -468,11 +457,11 @@ const _: () = {
         fn write<__S: __rpc::serde::Serializer>(
             &self,
             __out: __S,
-        ) -> __rpc::serial::Written<__S> {
+        ) -> __rpc::Result<__S::Ok, __S::Error> {
             match self {
                 Self::Started => __out.serialize_unit_variant("Event", 0, "Started"),
                 Self::Moved { .. } => {
-                    __rpc::record::write_variant::<2, _, _>(self, 1, "Moved", __out)
+                    __rpc::record::Variant::<2>::write(self, 1, "Moved", __out)
                 }
                 Self::Painted(__value) => {
                     <Color as __rpc::Sendable<
@@ -485,7 +474,7 @@ const _: () = {
         fn read<'__de, __D: __rpc::serde::Deserializer<'__de>>(
             __input: __D,
         ) -> __rpc::Result<Self, __D::Error> {
-            __rpc::serial::variants(__input, "Event")
+            __rpc::serial::Variants::read_enum(__input, "Event")
         }
     }
     impl __rpc::serial::Variants for Event {
@@ -505,7 +494,7 @@ const _: () = {
         ) -> __rpc::Result<Self, __A::Error> {
             match __position {
                 0 => __input.unit_variant().map(|()| Self::Started),
-                1 => __rpc::record::read_variant::<2, _, _>(__input),
+                1 => __rpc::record::Variant::<2>::read(__input),
                 2 => {
                     <Color as __rpc::Sendable<
                         __rpc::Way<{ __rpc::PRESENT }>,
@@ -513,12 +502,12 @@ const _: () = {
                         .map(Self::Painted)
                 }
                 3 => __input.unit_variant().map(|()| Self::Unknown),
-                _ => __rpc::serial::unknown_variant("Event"),
+                _ => __rpc::serial::Variants::no_variant("Event"),
             }
         }
     }
     ::blixard_rpc::__nested!(Event);
-    ::blixard_rpc::__message!(Event);
+    ::blixard_rpc::__message!(FIELDS : Event);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -536,7 +525,7 @@ const _: () = {
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     ::blixard_rpc::__newtype!(Key, String, false, aligned);
-    ::blixard_rpc::__single!(Key);
+    ::blixard_rpc::__message!(PLAIN : Key);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]
@@ -549,7 +538,7 @@ const _: () = {
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     ::blixard_rpc::__newtype!(Keys, Vec < Key >, true, aligned);
-    ::blixard_rpc::__single!(Keys);
+    ::blixard_rpc::__message!(PLAIN : Keys);
 };
 #[derive(::blixard_rpc::Message)]
 #[message_runtime(crate = ::blixard_rpc)]

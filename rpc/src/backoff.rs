@@ -13,7 +13,18 @@ pub struct Backoff {
     pub longest: Duration,
 }
 
+impl Default for Backoff {
+    /// Returns the delays of retries: 100 ms at first, and at most 2 seconds.
+    fn default() -> Self {
+        Self::OF_RETRIES
+    }
+}
+
 impl Backoff {
+    pub(crate) const OF_RETRIES: Self = Self {
+        first: Duration::from_millis(100),
+        longest: Duration::from_secs(2),
+    };
     pub(crate) const JITTER: (f64, f64) = (0.5, 1.0);
 
     /// Returns the delay after `failures` consecutive failures. The full delay is `first`, doubled with each failure after the first, and

@@ -51,6 +51,10 @@ pub fn create_file(path: &Path) -> io::Result<File> {
 /// # Errors
 ///
 /// Returns an error if the file cannot be truncated.
+#[cfg(any(
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
 pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     // If the file cannot be created, redb reports the reason later.
     if private().open(path).is_ok() {
@@ -76,7 +80,12 @@ pub fn create_missing_file(path: &Path) -> io::Result<()> {
 /// # Errors
 ///
 /// Returns an error if the file cannot be truncated.
-pub(crate) fn clear(path: &Path) -> io::Result<()> {
+#[cfg(any(
+    test,
+    all(feature = "image-host", unix),
+    all(feature = "vm-host", target_os = "linux")
+))]
+fn clear(path: &Path) -> io::Result<()> {
     // If the file cannot be opened, redb reports the reason later.
     let Ok(file) = File::options().read(true).write(true).open(path) else {
         return Ok(());

@@ -176,11 +176,12 @@ async fn a_certificate_is_renewed_in_the_last_third_of_its_validity() {
     assert_eq!(read(&folder, "old/key.pem"), key);
     assert_eq!(call(&folder, "fresh", "old").await.unwrap(), names);
     let own = folder.path().join("expired");
-    let tls = TlsSettings {
-        certificate_file: own.join("certificate.pem"),
-        key_file: own.join("key.pem"),
-        client_authorities_file: Some(folder.path().join("authority.pem")),
-    };
+    let tls = serde_json::json!({
+        "certificate_file": own.join("certificate.pem"),
+        "key_file": own.join("key.pem"),
+        "client_authorities_file": folder.path().join("authority.pem"),
+    });
+    let tls: TlsSettings = serde_json::from_value(tls).unwrap();
     let _renewal = Renewal::start(&tls, NODE_VALIDITY);
     call(&folder, "expired", "fresh").await.unwrap();
 }

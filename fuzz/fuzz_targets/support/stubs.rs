@@ -5,7 +5,7 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     os::unix::fs::FileExt as _,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use blixard_rpc::call::KeyId;
@@ -71,4 +71,8 @@ pub fn is_key(text: &str) -> bool {
 pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     fs::remove_file(path)?;
     fs::write(path, text)
+}
+
+pub fn beside(path: &Path, suffix: &str) -> PathBuf {
+    format!("{}{suffix}", path.display()).into()
 }

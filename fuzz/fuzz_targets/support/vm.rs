@@ -33,6 +33,14 @@ pub struct Disk {
     pub read_only: bool,
 }
 
+pub struct OwnDisk;
+
+impl OwnDisk {
+    pub fn copy_name(index: usize, _: &Disk) -> String {
+        format!("file{index}")
+    }
+}
+
 pub struct Kernel {
     pub kernel: String,
     pub initrd: String,

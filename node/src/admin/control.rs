@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use blixard_rpc::{Channel, Code, Context, Result, Status, status::OneLine};
+use blixard_rpc::{Channel, Code, Context, Result, Status};
 use blixard_services::{
     node::{NodeHealth as _, NodeHealthClient, ServingState},
     status::{NodeStatus as _, NodeStatusClient},
@@ -168,49 +168,9 @@ impl Admin {
     }
 }
 
-/// Refuses a member whose release lacks guards on which the commands rely.
-pub(super) fn check_release(id: u64, version: &str) -> Result<()> {
-    if is_supported(version) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "node {id} runs {}: first upgrade all nodes to 0.1.2, with the command line of that release; nothing was changed",
-        OneLine(version)
-    )))
-}
-
-fn is_supported(version: &str) -> bool {
-    let numbers = version.split(['.', '+', '-']).take(3);
-    let numbers: Result<Vec<u32>, _> = numbers.map(str::parse).collect();
-    numbers.is_ok_and(|numbers| numbers[..] >= OLDEST_RELEASE[..])
-}
-
 fn is_silence(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
-const OLDEST_RELEASE: [u32; 3] = [0, 1, 2];
 const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
-
-#[cfg(test)]
-mod tests {
-    use super::is_supported;
-
-    #[test]
-    fn releases_before_the_oldest_and_unknown_ones_are_refused() {
-        for version in [
-            "0.1.2",
-            "0.1.2+9f307b3e00",
-            "0.1.10",
-            "0.2.0-rc.1",
-            "1.0.0",
-            crate::VERSION,
-        ] {
-            assert!(is_supported(version), "{version}");
-        }
-        for version in ["0.1.1+daa35c9900", "0.1.0", "0.1", "", "newest"] {
-            assert!(!is_supported(version), "{version}");
-        }
-    }
-}

@@ -17,6 +17,7 @@ pub mod install;
 pub mod join;
 pub mod member;
 pub mod recover;
+mod release;
 pub mod repair;
 pub mod status;
 mod template;

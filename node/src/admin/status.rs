@@ -17,7 +17,7 @@ use blixard_services::{
 };
 use tokio::{sync::OnceCell, task::JoinSet, time::Instant};
 
-use super::{control::check_release, current::Current};
+use super::{current::Current, release::check_release};
 use crate::{
     Failure,
     generation::Generation,

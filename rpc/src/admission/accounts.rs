@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use tokio::sync::Notify;
 
 use super::{
-    limits::{ServerLimits, Setting},
+    limits::{ServerLimits, Setting, SharedLimits},
     quota::{Account, Quota},
 };
 use crate::{call::Standing, text::LogLimiter};
@@ -14,6 +14,7 @@ use crate::{call::Standing, text::LogLimiter};
 #[derive(Debug)]
 pub(super) struct Quotas {
     pub(super) limits: ServerLimits,
+    pub(super) shared: SharedLimits,
     connections: Arc<Quota>,
     pub(super) calls: Arc<Quota>,
     /// Limits the memory of unread responses.
@@ -23,10 +24,11 @@ pub(super) struct Quotas {
 }
 
 impl Quotas {
-    pub(super) fn new(limits: ServerLimits) -> Arc<Self> {
+    pub(super) fn new(limits: ServerLimits, shared: SharedLimits) -> Arc<Self> {
         let min = limits.min_reserves;
         Arc::new(Self {
             limits,
+            shared,
             connections: Quota::new(limits.connections.max, min.connections),
             calls: Quota::new(limits.calls.max, min.calls),
             unread_bytes: Quota::new(limits.unread_bytes.max, min.unread_bytes),

@@ -46,6 +46,13 @@ pub(crate) enum Rank {
     Critical,
 }
 
+/// A call for which the limits have room.
+pub(crate) struct CheckedCall {
+    pub(crate) rank: Rank,
+    pub(crate) is_critical: bool,
+    pub(crate) memory: CallMemory,
+}
+
 impl Caller {
     pub(crate) const fn peer(&self) -> &Peer {
         &self.peer
@@ -83,29 +90,41 @@ impl Caller {
         method.is_some_and(|method| method.priority == Priority::Critical && self.may_call(method))
     }
 
-    /// Admits a call.
+    /// Admits a call, and returns its permit and its memory.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` with the name of the setting, not accepted.
     #[inline]
-    pub(crate) fn admit_call(self: &Arc<Self>, is_critical: bool) -> Result<CallPermit> {
-        let rank = self.find_rank(|account| account.take(1).is_ok(), is_critical);
-        let permit = self.permit(rank.ok_or_else(|| self.refusal())?);
+    pub(crate) fn admit_call(
+        self: &Arc<Self>,
+        method: Option<&MethodDescriptor>,
+    ) -> Result<(CallPermit, CallMemory)> {
+        let (rank, is_critical) = self.check(|account| account.take(1).is_ok(), method)?;
+        let permit = self.permit(rank);
         if self.accounts.in_flight() > self.accounts.max_calls.max {
             // Another connection of the client has taken its last place at the same time.
             return Err(self.refusal());
         }
-        Ok(permit)
+        Ok((permit, self.charge(is_critical, 0)?))
     }
 
-    /// Same as [`admit_call`](Self::admit_call), but counts nothing. A call that does not end at once must then [`enter`](Self::enter).
+    /// Same as [`admit_call`](Self::admit_call) for a call with which these bytes have arrived, but does not count the call. A call that
+    /// does not end at once must then [`enter`](Self::enter).
     ///
     /// # Errors
     /// Same as [`admit_call`](Self::admit_call).
     #[inline]
-    pub(crate) fn check_call(&self, is_critical: bool) -> Result<Rank> {
-        self.find_rank(Account::has_room, is_critical)
-            .ok_or_else(|| self.refusal())
+    pub(crate) fn check_call(
+        &self,
+        method: Option<&MethodDescriptor>,
+        arrived_bytes: usize,
+    ) -> Result<CheckedCall> {
+        let (rank, is_critical) = self.check(Account::has_room, method)?;
+        Ok(CheckedCall {
+            rank,
+            is_critical,
+            memory: self.charge(is_critical, arrived_bytes)?,
+        })
     }
 
     /// Counts a call that has passed [`check_call`](Self::check_call).
@@ -119,19 +138,6 @@ impl Caller {
     #[inline]
     pub(crate) fn has_room(&self, is_critical: bool) -> bool {
         self.find_rank(Account::has_room, is_critical).is_some()
-    }
-
-    /// Charges the memory of a new call, with the bytes that have arrived with it.
-    ///
-    /// # Errors
-    /// Returns `RESOURCE_EXHAUSTED` with the name of the setting, not accepted.
-    #[inline]
-    pub(crate) fn charge_call(
-        &self,
-        is_critical: bool,
-        arrived_bytes: usize,
-    ) -> Result<CallMemory> {
-        CallMemory::new(Charge::new(&self.memory, is_critical), arrived_bytes)
     }
 
     pub(crate) const fn memory(&self) -> &Arc<Allowance> {
@@ -156,6 +162,23 @@ impl Caller {
     /// Resolves when a new connection of the client begins to wait for a place.
     pub(crate) async fn crowded(&self) {
         self.accounts.on_crowded.notified().await;
+    }
+
+    /// Decides about a call of any transport. Returns its quota, and whether it is [critical](Self::is_critical).
+    #[inline]
+    fn check(
+        &self,
+        fits: impl Fn(&Account) -> bool,
+        method: Option<&MethodDescriptor>,
+    ) -> Result<(Rank, bool)> {
+        let is_critical = self.is_critical(method);
+        let rank = self.find_rank(fits, is_critical);
+        Ok((rank.ok_or_else(|| self.refusal())?, is_critical))
+    }
+
+    #[inline]
+    fn charge(&self, is_critical: bool, arrived_bytes: usize) -> Result<CallMemory> {
+        CallMemory::new(Charge::new(&self.memory, is_critical), arrived_bytes)
     }
 
     fn rules(&self) -> Option<Arc<dyn Rules>> {

@@ -1,9 +1,9 @@
-//! [`ServerLimits`]: the limits of a server, whatever its transport.
+//! [`ServerLimits`]: the limits of one transport of a server, and [`SharedLimits`]: those of all its transports.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use super::group::ClientGroup;
-use crate::call::Standing;
+use super::{group::ClientGroup, memory::InboundMemory};
+use crate::call::{Standing, Total};
 
 /// The limits of one transport of a server. Its public settings are converted to this type.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,21 @@ pub(crate) struct ServerLimits {
     pub(crate) calls_per_connection: Setting,
     pub(crate) unread_bytes: Setting,
     pub(crate) min_reserves: MinReserves,
+}
+
+/// The limits that do not depend on a transport. The router holds them, `serve` and configuration files set them, and the admission of
+/// each transport gets all of them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedLimits {
+    pub(crate) memory: Arc<InboundMemory>,
+}
+
+impl SharedLimits {
+    /// Sets the total memory for requests. Earlier clones keep their own total.
+    pub(crate) fn set_inbound_bytes(&mut self, max: usize) {
+        self.memory = Arc::default();
+        self.memory.total.set(max, Total::SETTING);
+    }
 }
 
 /// A limit, with the name under which refusals and gauges show it.

@@ -13,10 +13,10 @@ mod server;
 
 pub(crate) use self::{
     call_limiter::{CallLimiter, LimiterPermit},
-    caller::{CallPermit, Caller, Rank, Rules},
+    caller::{CallPermit, Caller, CheckedCall, Rank, Rules},
     fair_semaphore::{FairSemaphore, Permit},
     group::ClientGroup,
-    limits::{MinReserves, ServerLimits, Setting},
+    limits::{MinReserves, ServerLimits, Setting, SharedLimits},
     memory::InboundMemory,
     pending::{PendingConnection, PendingConnections},
     quota::{Exceeded, Held},

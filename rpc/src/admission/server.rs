@@ -14,8 +14,7 @@ use super::{
     caller::{Caller, Rules},
     fair_semaphore::{FairSemaphore, Permit},
     group::ClientGroup,
-    limits::{ServerLimits, Setting},
-    memory::InboundMemory,
+    limits::{ServerLimits, Setting, SharedLimits},
 };
 use crate::{
     call::{Peer, Shutdown, Standing, Total},
@@ -26,7 +25,6 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Admission {
     quotas: Arc<Quotas>,
-    memory: Arc<InboundMemory>,
     places: Arc<FairSemaphore>,
     unknown_places: Arc<FairSemaphore>,
     known: Mutex<HashMap<ClientGroup, Weak<Accounts>>>,
@@ -57,10 +55,9 @@ pub(crate) enum Full {
 pub(crate) type Gauge = (&'static str, (usize, usize));
 
 impl Admission {
-    pub(crate) fn new(limits: ServerLimits, memory: Arc<InboundMemory>) -> Self {
+    pub(crate) fn new(limits: ServerLimits, shared: SharedLimits) -> Self {
         Self {
-            quotas: Quotas::new(limits),
-            memory,
+            quotas: Quotas::new(limits, shared),
             places: FairSemaphore::new(limits.connections.max),
             unknown_places: FairSemaphore::new(usize::MAX),
             known: Mutex::default(),
@@ -77,7 +74,7 @@ impl Admission {
     pub(crate) fn change_limits(&mut self, change: impl FnOnce(&mut ServerLimits)) {
         let mut limits = *self.limits();
         change(&mut limits);
-        self.quotas = Quotas::new(limits);
+        self.quotas = Quotas::new(limits, self.quotas.shared.clone());
         self.places = FairSemaphore::new(limits.connections.max);
     }
 
@@ -91,7 +88,7 @@ impl Admission {
         let standing = rules.as_ref().and_then(|rules| rules.standing(&peer));
         Arc::new(Caller {
             accounts: self.accounts(group, standing),
-            memory: self.memory.allowance(&peer, standing, true),
+            memory: self.quotas.shared.memory.allowance(&peer, standing, true),
             rules: rules.as_ref().map(Arc::downgrade),
             peer,
         })
@@ -174,7 +171,7 @@ impl Admission {
         }
         gauges.extend([
             gauge(limits.calls_per_connection, most_calls),
-            (Total::SETTING, self.memory.total.gauge()),
+            (Total::SETTING, self.quotas.shared.memory.total.gauge()),
             (limits.unread_bytes.name, quotas.unread_bytes.gauge()),
         ]);
         gauges
@@ -280,7 +277,7 @@ mod tests {
 
     #[test]
     fn connections_of_one_client_share_their_accounts() {
-        let server = Admission::new(ServerLimits::NONE, Arc::default());
+        let server = Admission::new(ServerLimits::NONE, SharedLimits::default());
         let of = |peer: &Peer, standing| server.accounts(ClientGroup::of(peer), standing);
         let is_shared = |one: &Peer, other: &Peer, standing| {
             Arc::ptr_eq(&of(one, standing), &of(other, standing))

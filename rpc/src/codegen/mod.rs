@@ -12,7 +12,7 @@ pub use std::{string::String, sync::Arc};
 // These short paths keep each signature of an expansion on one line.
 pub use std::{future::Future, marker::Send};
 
-pub use bytes::{Bytes, BytesMut};
+pub use bytes;
 pub use serde;
 
 pub use self::{
@@ -53,3 +53,6 @@ pub use crate::{
     server::{Server, Service, shape::Call},
     status::error::{Result, Status},
 };
+
+/// Result of a service for one call. The name is short because it occurs in every expansion.
+pub type Answer = Result<Response>;

@@ -45,9 +45,10 @@ mod stream;
 mod ticket;
 
 pub use budget::Peaks;
+pub use client::Connection;
+pub(crate) use client::LivenessConfig;
 #[cfg(feature = "iroh")]
 pub(crate) use client::Offering;
-pub use client::{Connection, LivenessConfig};
 #[cfg(feature = "iroh")]
 pub(crate) use drain::Drain;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
@@ -59,9 +60,10 @@ pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
 pub(crate) use limits::DEFAULT_MAX_CALLS;
 #[cfg(feature = "iroh")]
 pub(crate) use limits::MAX_UNREAD_STREAMS;
+pub(crate) use server::Limits;
+pub use server::serve;
 #[cfg(feature = "iroh")]
 pub(crate) use server::{Direction, ServedPeer, serve_in};
-pub use server::{Limits, serve};
 pub use services::Services;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use silence::MAX_SILENCE;

@@ -21,7 +21,7 @@ macro_rules! __message {
             fn encode(
                 &self,
                 codec: $crate::codegen::Codec,
-                out: &mut $crate::codegen::BytesMut,
+                out: &mut $crate::codegen::bytes::BytesMut,
             ) -> $crate::codegen::Result<()> {
                 $crate::codegen::Encode::<{ $crate::codegen::$way }>::encode(self, codec, out)
             }
@@ -37,7 +37,7 @@ macro_rules! __message {
             #[inline]
             fn decode(
                 codec: $crate::codegen::Codec,
-                bytes: $crate::codegen::Bytes,
+                bytes: $crate::codegen::bytes::Bytes,
             ) -> $crate::codegen::Result<Self> {
                 $crate::codegen::Whole::<{ $crate::codegen::$way }>::decode(codec, bytes)
             }
@@ -327,14 +327,14 @@ macro_rules! __message_stub {
             fn encode(
                 &self,
                 _: $crate::codegen::Codec,
-                _: &mut $crate::codegen::BytesMut,
+                _: &mut $crate::codegen::bytes::BytesMut,
             ) -> $crate::codegen::Result<()> {
                 ::core::unreachable!()
             }
 
             fn decode(
                 _: $crate::codegen::Codec,
-                _: $crate::codegen::Bytes,
+                _: $crate::codegen::bytes::Bytes,
             ) -> $crate::codegen::Result<Self> {
                 ::core::unreachable!()
             }

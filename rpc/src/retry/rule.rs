@@ -37,10 +37,7 @@ impl RetryRule {
         max_attempts: 4,
         codes: Codes::NONE.with(Code::Unavailable),
         repeats: Repeats::Idempotent,
-        backoff: Backoff {
-            first: Duration::from_millis(100),
-            longest: Duration::from_secs(2),
-        },
+        backoff: Backoff::OF_RETRIES,
         growth: 2.0,
         jitter: Backoff::JITTER,
         hedging_delay: None,

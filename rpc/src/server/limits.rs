@@ -1,16 +1,17 @@
 //! The part of a [`Router`] in the limits of its servers: the total of memory, the rules for reserves, and the gauges.
 
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 use std::sync::Arc;
 
 use super::router::Router;
+use crate::{
+    admission::Rules,
+    call::{Peer, Standing},
+};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use crate::{
     admission::{Admission, Caller, ClientGroup, Gauge, ServerLimits},
     dispatch::Terminal as _,
-};
-use crate::{
-    admission::{InboundMemory, Rules},
-    call::{Peer, Standing, Total},
 };
 
 impl Router {
@@ -24,8 +25,7 @@ impl Router {
     /// Clones that are made afterwards share the total.
     #[must_use]
     pub fn max_inbound_bytes(mut self, max: usize) -> Self {
-        self.memory = Arc::new(InboundMemory::default());
-        self.memory.total.set(max, Total::SETTING);
+        self.shared.set_inbound_bytes(max);
         self
     }
 }
@@ -34,8 +34,11 @@ impl Router {
 impl Router {
     /// Returns the admission of a server, and the router that passes its shutdown to the handlers.
     pub(crate) fn with_admission(self, limits: ServerLimits) -> (Admission, Arc<Self>) {
-        self.memory.total.fit(self.size_limits().message_bytes());
-        let admission = Admission::new(limits, Arc::clone(&self.memory));
+        self.shared
+            .memory
+            .total
+            .fit(self.size_limits().message_bytes());
+        let admission = Admission::new(limits, self.shared.clone());
         let router = self.with_shutdown(admission.shutdown());
         (admission, Arc::new(router))
     }

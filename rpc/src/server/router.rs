@@ -58,7 +58,7 @@ pub struct Router {
     /// Set in the router of a server or a connection. Its requests share the value, so that they allocate nothing.
     pub(crate) arrival: Option<Arc<Arrival>>,
     /// The total for the memory of requests. Clones share it, so that it covers all transports.
-    pub(crate) memory: Arc<crate::admission::InboundMemory>,
+    pub(crate) shared: crate::admission::SharedLimits,
     /// Whether this is the router of a connection, which a revocation closes.
     owns_connection: bool,
     allows_everyone: bool,

@@ -158,7 +158,7 @@ impl Serve {
     /// # Ok(()) }
     /// ```
     pub fn max_inbound_bytes(mut self, max: usize) -> Self {
-        self.plan.max_inbound_bytes = Some(max);
+        self.plan.router.shared.set_inbound_bytes(max);
         self
     }
 

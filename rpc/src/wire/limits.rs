@@ -24,9 +24,11 @@ pub(crate) const BATCH_BYTES: usize = 64 * 1024;
 /// Maximum length of the path of a method: `/package.Service/Method`.
 pub(crate) const MAX_PATH_BYTES: usize = 1024;
 
+#[cfg(any(test, feature = "testing-browser"))]
 pub(crate) use crate::size_limits::MAX_METADATA_BYTES;
 
 /// Maximum number of metadata entries in each direction.
+#[cfg(any(test, feature = "testing-browser"))]
 pub(crate) const MAX_METADATA_ENTRIES: usize = 128;
 
 /// Maximum length of the message of a status, with the default limit for metadata.

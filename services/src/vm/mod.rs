@@ -1,6 +1,6 @@
 //! `blixard.vm.v1.VmService`: manages the virtual machines of a node.
 //!
-//! The trait ([`Vms`]), its messages and the state machine ([`machine`]) are always available, which is enough for clients. The feature
+//! The trait ([`Vms`]) and its messages are always available, which is enough for clients. The feature
 //! `vm-host` adds what a node needs to run machines: `VmHost` stores and supervises the machines, and `Qemu` runs them.
 //!
 //! ```no_run

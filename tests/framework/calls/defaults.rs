@@ -133,26 +133,20 @@ fn channels_document_their_defaults() {
         ],
     );
 
-    let delays = |file| {
-        backoff(Backoff {
-            first: Duration::from_millis(literal(file, "from_millis(")),
-            longest: Duration::from_secs(literal(file, "from_secs(")),
-        })
-    };
     let file = "rpc/src/retry/rule.rs";
     check(
         "rpc/src/middleware/retry.rs",
         "Retry",
         &[
             ("max_attempts", count(literal(file, "max_attempts: "))),
-            ("backoff", delays(file)),
+            ("backoff", backoff(Backoff::default())),
         ],
     );
 
     check(
         "rpc/src/middleware/policy/method.rs",
         "MethodPolicy",
-        &[("backoff", delays(file))],
+        &[("backoff", backoff(Backoff::default()))],
     );
 
     let file = "rpc/src/peers/answers.rs";
@@ -681,13 +675,15 @@ struct Item {
 /// Returns the fields and methods between the struct or trait `owner` and the next public struct.
 fn items(file: &str, owner: &str) -> Vec<Item> {
     let source = fs::read_to_string(root().join(file)).unwrap();
-    let (_, source) = ["struct", "trait"]
+    let (_, source) = ["pub struct", "pub(crate) struct", "pub trait"]
         .iter()
-        .find_map(|kind| source.split_once(&format!("\npub {kind} {owner}")))
+        .find_map(|kind| source.split_once(&format!("\n{kind} {owner}")))
         .unwrap_or_else(|| panic!("{file} has no {owner}"));
     let (mut found, mut comment) = (Vec::new(), String::new());
     let lines = source.lines().skip(1);
-    for line in lines.take_while(|it| !it.starts_with("pub struct ")) {
+    let is_next =
+        |line: &str| line.starts_with("pub struct ") || line.starts_with("pub(crate) struct ");
+    for line in lines.take_while(|line| !is_next(line)) {
         let line = line.trim();
         if let Some(text) = line.strip_prefix("///") {
             comment.push_str(text);

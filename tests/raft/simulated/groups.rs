@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blixard_raft_transport::{
-    Groups, Transport, TransportConfig,
+    Groups, Transport,
     openraft::{Started, start},
 };
 use blixard_rpc::{Code, Router, middleware::Authorize, runner::Mode};
@@ -24,12 +24,9 @@ async fn start_groups(lab: &Lab, id: u64) -> (Groups, Vec<(Transport, Started<Pr
         lab.serve(id, Router::new().add(groups.server()).layer(rule))
             .await;
         for name in ["a", "b", "c"] {
-            let transport = first
-                .group(TransportConfig {
-                    cluster: name.to_owned(),
-                    ..first.config().clone()
-                })
-                .unwrap();
+            let mut settings = first.config().clone();
+            name.clone_into(&mut settings.cluster);
+            let transport = first.group(settings).unwrap();
             transport.set_members(first.members()).unwrap();
             let member = start(
                 &transport,

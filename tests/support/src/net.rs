@@ -77,16 +77,15 @@ async fn bound_to(
     key: SecretKey,
     config: QuicTransportConfig,
 ) -> Option<Endpoint> {
-    Endpoint::builder(presets::Minimal)
+    let builder = Endpoint::builder(presets::Minimal)
         .secret_key(key)
         .alpns(vec![ALPN.to_vec()])
         .clear_ip_transports()
         .bind_addr(address)
         .expect("loopback is an address")
-        .transport_config(config)
-        .bind()
-        .await
-        .ok()
+        .transport_config(config);
+    // The future is large, and each caller would keep copies of it on the stack of its test.
+    Box::pin(builder.bind()).await.ok()
 }
 
 /// Starts a server on a new endpoint. It needs no ticket, so that tests can write its protocol by hand.

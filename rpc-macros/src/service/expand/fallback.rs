@@ -154,10 +154,7 @@ fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }
-            async fn serve(
-                _: __rpc::Arc<__T>,
-                call: __rpc::Call,
-            ) -> __rpc::Result<__rpc::Response> {
+            async fn serve(_: __rpc::Arc<__T>, call: __rpc::Call) -> __rpc::Answer {
                 call.unimplemented()
             }
         }

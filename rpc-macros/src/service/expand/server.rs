@@ -52,10 +52,7 @@ pub(super) fn server(service: &Service) -> TokenStream {
             fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
             }
-            async fn serve(
-                #parameter: __rpc::Arc<__T>,
-                #mutable call: __rpc::Call,
-            ) -> __rpc::Result<__rpc::Response> {
+            async fn serve(#parameter: __rpc::Arc<__T>, #mutable call: __rpc::Call) -> __rpc::Answer {
                 #target
                 #body
             }
@@ -88,7 +85,7 @@ fn dispatch_in_parts(service: &Service, ident: &Ident) -> TokenStream {
         let ((mutable, body), end) = (dispatch(service, start..end), common::index(service, end));
         quote! {
             __index if __index < { #end } => {
-                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Result<__rpc::Response> {
+                async fn __part<__T: #ident>(target: &__T, #mutable call: __rpc::Call) -> __rpc::Answer {
                     // `cfg` may remove all methods of a part.
                     let _ = target;
                     #body

@@ -13,10 +13,10 @@ use futures_util::future::{AbortHandle, AbortRegistration};
 use tokio::sync::Notify;
 
 use crate::{
-    admission::{Admission, Caller, ClientGroup, Rank, ServerLimits},
-    call::{CallMemory, Peer},
+    admission::{Admission, Caller, CheckedCall, ClientGroup, ServerLimits, SharedLimits},
+    call::Peer,
     link::limits::DEFAULT_MAX_CALLS,
-    method::Priority,
+    method::{MethodDescriptor, Priority},
     peers::Session,
     platform::lock,
     status::Status,
@@ -65,7 +65,7 @@ impl ServedPeer {
 
     /// Returns the only peer of a server, which has the default total of memory and no further limits.
     pub(super) fn alone(peer: Peer) -> Arc<Self> {
-        let admission = Admission::new(ServerLimits::NONE, Arc::default());
+        let admission = Admission::new(ServerLimits::NONE, SharedLimits::default());
         Self::new(admission.caller(ClientGroup::of(&peer), peer, None))
     }
 }
@@ -189,19 +189,19 @@ impl Calls {
     pub(super) fn admit(
         &self,
         calls: usize,
-        is_critical: bool,
+        method: Option<&MethodDescriptor>,
         arrived_bytes: usize,
-    ) -> Result<(Rank, CallMemory), Status> {
+    ) -> Result<CheckedCall, Status> {
         let ServedPeer {
             caller, session, ..
         } = &*self.peer;
         session.get().map_or(Ok(()), Session::check_alive)?;
         let admit = || {
-            let rank = caller.check_call(is_critical)?;
+            let call = caller.check_call(method, arrived_bytes)?;
             if self.is_full(calls) {
                 return Err(self.too_many());
             }
-            Ok((rank, caller.charge_call(is_critical, arrived_bytes)?))
+            Ok(call)
         };
         admit().inspect_err(|status: &Status| {
             if let Some(activity) = session.get().and_then(Session::activity) {

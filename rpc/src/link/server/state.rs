@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use crate::admission::CheckedCall;
 use futures_util::future::AbortRegistration;
 use tokio::sync::{Notify, SetOnce};
 
@@ -296,9 +297,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
             let status = Status::unavailable("the server is shutting down and takes no new calls");
             return Err(status.with_not_accepted());
         }
-        let is_critical = self.calls.peer.caller.is_critical(method.descriptor());
         let arrived_bytes = head.metadata.size_bytes() + message_bytes;
-        let (rank, memory) = self.calls.admit(calls, is_critical, arrived_bytes)?;
+        let CheckedCall {
+            rank,
+            is_critical,
+            memory,
+        } = self
+            .calls
+            .admit(calls, method.descriptor(), arrived_bytes)?;
         Ok(Admitted {
             rank,
             is_critical,

@@ -17,6 +17,7 @@ use crate::{
 /// Certificates of a gRPC server, as files in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section")]
+#[non_exhaustive]
 pub struct TlsSettings {
     /// Certificate of the server, followed by its intermediate certificates.
     pub certificate_file: PathBuf,

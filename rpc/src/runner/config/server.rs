@@ -251,7 +251,9 @@ impl ServerConfig {
         plan.reflection = Some(self.reflection);
         plan.grace = Some(self.shutdown_grace);
         plan.max_silence = self.max_silence;
-        plan.max_inbound_bytes = self.sizes.max_inbound_bytes.map(Number::get);
+        if let Some(max) = self.sizes.max_inbound_bytes {
+            plan.router.shared.set_inbound_bytes(max.get());
+        }
         plan.max_message_bytes = self.sizes.max_message_bytes.map(Number::get);
         plan.max_decoded_bytes = self.sizes.max_decoded_bytes.map(Number::get);
         plan.max_metadata_bytes = self.sizes.max_metadata_bytes.map(Number::get);

@@ -109,6 +109,7 @@ impl fmt::Display for SideState {
 
 /// Statistics of one side of a [`DualChannel`](super::DualChannel).
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct SideStats {
     /// Total number of calls sent over this side.
     pub calls: u64,
@@ -124,6 +125,7 @@ pub struct SideStats {
 
 /// Statistics of a [`DualChannel`](super::DualChannel) and of its two sides.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct DualStats {
     /// The side over iroh.
     pub iroh: SideStats,

@@ -25,7 +25,6 @@ pub(crate) struct ServerPlan {
     pub(crate) max_message_bytes: Option<usize>,
     pub(crate) max_metadata_bytes: Option<usize>,
     pub(crate) max_decoded_bytes: Option<usize>,
-    pub(crate) max_inbound_bytes: Option<usize>,
     #[cfg(feature = "iroh")]
     pub(crate) iroh: IrohPlan,
     #[cfg(feature = "grpc")]
@@ -44,7 +43,6 @@ impl ServerPlan {
             max_message_bytes: None,
             max_metadata_bytes: None,
             max_decoded_bytes: None,
-            max_inbound_bytes: None,
             #[cfg(feature = "iroh")]
             iroh: IrohPlan::default(),
             #[cfg(feature = "grpc")]
@@ -103,9 +101,6 @@ impl ServerPlan {
         #[cfg(feature = "iroh")]
         if let Some(network) = &self.iroh.network {
             router.max_silence = router.max_silence.or_else(|| network.max_silence());
-        }
-        if let Some(max) = self.max_inbound_bytes {
-            router = router.max_inbound_bytes(max);
         }
         let mut sizes = router.size_limits();
         if let Some(max) = self.max_message_bytes {

@@ -116,7 +116,8 @@ impl AcceptConfig {
 ///
 /// Unless the router has a rule, clients need the ticket of [`peer`](Self::peer).
 ///
-/// Clones share their connections and their ticket. A setter returns a server with connections and limits of its own.
+/// Clones share their connections and their ticket, and so serve one key. A setter returns a server with connections and limits of its
+/// own, except for the memory that the router shares.
 #[derive(Clone)]
 pub struct IrohServer(Arc<Inner>);
 
@@ -192,7 +193,7 @@ impl IrohServer {
     fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
         let mut settings = self.0.settings.clone();
         change(&mut settings);
-        Self::of(settings, Arc::clone(&self.0.tickets))
+        Self::of(settings, self.0.tickets.of_copy())
     }
 
     /// Sets the maximum time for which a client may be silent. After this time its connection is closed, and its calls are cancelled. The
@@ -230,7 +231,7 @@ impl IrohServer {
     /// takes precedence. Of two transports, the higher value applies. The default is 1000 MiB.
     #[must_use]
     pub fn max_inbound_bytes(self, max: usize) -> Self {
-        let total = &self.0.router.memory.total;
+        let total = &self.0.router.shared.memory.total;
         total.set(max, "IrohServer::max_inbound_bytes");
         self
     }
@@ -331,7 +332,8 @@ impl IrohServer {
     /// that router starts.
     ///
     /// # Panics
-    /// Panics if the files in which an earlier server with this key has stored its ticket or its revocations are damaged.
+    /// Panics if the files in which an earlier server with this key has stored its ticket or its revocations are damaged, or if this
+    /// server has the ticket of another key.
     /// [`serve`](crate::serve) returns an error instead.
     #[must_use]
     pub fn peer(&self, endpoint: &Endpoint) -> IrohPeer {

@@ -89,7 +89,7 @@ impl FromStr for IrohPeer {
     type Err = Status;
 
     fn from_str(text: &str) -> Result<Self> {
-        let text = text.trim();
+        let text = text.trim_start_matches('\u{feff}').trim();
         if let Ok(id) = text.parse::<EndpointId>() {
             return Ok(id.into());
         }

@@ -3,7 +3,11 @@
 //! The secret of a ticket is a hash of the server's secret key and of an edition. The ticket therefore survives a restart whenever the key
 //! does, and needs no file until its owner replaces it.
 
-use std::{path::Path, sync::OnceLock, time::Duration};
+use std::{
+    path::Path,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use data_encoding::HEXLOWER;
 use iroh::SecretKey;
@@ -46,15 +50,21 @@ pub(super) enum Permission {
 pub(super) struct Holder(watch::Receiver<Option<Secret>>);
 
 impl Tickets {
-    /// Tells the server its key, and reads what it has stored for that key. The first key counts.
+    /// Tells the server its key, and reads what it has stored for that key. A ticket belongs to one key, so only a server with a rule
+    /// accepts another key later.
     pub(super) fn open(
         &self,
         router: &Router,
         key: &SecretKey,
         source: KeySource<'_>,
     ) -> Result<()> {
-        if self.key.get().is_some() {
-            return Ok(());
+        if let Some((first, _)) = self.key.get() {
+            if first.public() == key.public() || router.has_rule() {
+                return Ok(());
+            }
+            return Err(Status::failed_precondition(
+                "this `IrohServer`, or a clone of it, has the ticket of another key: create a server for each key",
+            ));
         }
         let file = |extension| match source {
             KeySource::Temporary => None,
@@ -70,6 +80,13 @@ impl Tickets {
             self.secret.send_replace(Some(derive(key, &edition)));
         }
         Ok(())
+    }
+
+    /// Returns the tickets for a copy of the server with other settings. The copy shares a ticket that may have been issued already.
+    pub(super) fn of_copy(self: &Arc<Self>) -> Arc<Self> {
+        self.key
+            .get()
+            .map_or_else(Arc::default, |_| Arc::clone(self))
     }
 
     /// Adds the secret to the address of the server, unless a rule decides. A server that admits everyone has the secret in its ticket
@@ -141,12 +158,12 @@ impl Holder {
 
 /// Returns the router for a connection without a ticket, which may call only these services.
 pub(super) fn restricted(router: &Router, services: Vec<&'static str>) -> Router {
-    router.clone().layer(Authorize::new(move |caller: &Caller<'_>| {
-if caller.path().split('/').nth(1).is_some_and(|it| services.contains(&it)) { return Ok(()); }
-Err(Status::permission_denied(
-"this service admits only clients with the ticket of the server: connect with that ticket, or give the server a rule such as `Authorize`",
-))
-}))
+    const REFUSAL: &str = "this service admits only clients with the ticket of the server: connect with that ticket, or give the server a rule such as `Authorize`";
+    let rule = move |caller: &Caller<'_>| match caller.path().split('/').nth(1) {
+        Some(service) if services.contains(&service) => Ok(()),
+        _ => Err(Status::permission_denied(REFUSAL)),
+    };
+    router.clone().layer(Authorize::new(rule))
 }
 
 /// Gives the server of a key file another ticket from its next start.

@@ -1,5 +1,7 @@
 //! The ticket as the permission to call.
 
+use std::time::Duration;
+
 use blixard_harness::{
     folder::Folder,
     net::{endpoint, soon},
@@ -94,8 +96,7 @@ async fn the_secret_of_one_server_opens_no_other() {
     let start = || on_loopback(Safe::default().router()).spawn();
     let (own, other) = (start().await.unwrap(), start().await.unwrap());
     let target = moved(&own.ticket(), &public_part(&other));
-    let dialled =
-        IrohConnector::new(endpoint().await).connect_timeout(std::time::Duration::from_secs(1));
+    let dialled = IrohConnector::new(endpoint().await).connect_timeout(Duration::from_secs(1));
     assert_eq!(
         dialled.dial(target).await.unwrap_err().code(),
         Code::Unavailable
@@ -154,6 +155,32 @@ async fn a_server_behind_the_router_of_iroh_needs_its_ticket_too() {
         Code::PermissionDenied
     );
     assert_eq!(outcome(dial(ticket)).await, Code::Ok);
+}
+
+#[tokio::test]
+async fn a_template_gives_each_of_its_servers_another_ticket() {
+    let template = IrohServer::new(Safe::default().router());
+    let start = async || {
+        let server = template.clone().max_silence(Duration::from_secs(20));
+        server.spawn(endpoint().await)
+    };
+    let (first, second) = (start().await, start().await);
+    let connector = IrohConnector::new(endpoint().await);
+    for server in [&first, &second] {
+        let dial = async { connector.dial(server.peer()).await.map(Channel::new) };
+        assert_eq!(outcome(dial).await, Code::Ok);
+    }
+    // A ticket ends with its secret.
+    let [first, second] = [first, second].map(|server| server.peer().ticket());
+    assert_ne!(first[first.len() - 24..], second[second.len() - 24..]);
+}
+
+#[tokio::test]
+#[should_panic(expected = "has the ticket of another key")]
+async fn a_server_does_not_share_its_secret_with_a_second_key() {
+    let server = IrohServer::new(Safe::default().router());
+    drop(server.peer(&endpoint().await));
+    drop(server.peer(&endpoint().await));
 }
 
 /// Such a call has a stream of its own, which must not precede the hello.

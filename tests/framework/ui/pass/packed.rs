@@ -1,7 +1,7 @@
 //! A packed struct is sent like the same struct with aligned fields.
 #![deny(warnings)]
 
-use blixard_rpc::{Message, codec::Codec, codegen::BytesMut, message};
+use blixard_rpc::{Message, codec::Codec, codegen::bytes::BytesMut, message};
 
 macro_rules! structs {
     ($module:ident, $repr:meta) => {

@@ -1,7 +1,7 @@
 //! A message can have derives of serde, and attributes that do not contradict its calls. Without them, it behaves as if it had the plain derives.
 #![deny(warnings)]
 
-use blixard_rpc::{Memory, Message, Result, RpcError, Status, block_on, codec::Codec, codegen::BytesMut, iroh_service, message};
+use blixard_rpc::{Memory, Message, Result, RpcError, Status, block_on, codec::Codec, codegen::bytes::BytesMut, iroh_service, message};
 use serde::{Deserialize, Serialize};
 use serde_json::{from_str, to_string};
 

@@ -39,7 +39,7 @@ impl Received {
             .get::<tonic::GrpcMethod<'static>>()
             .is_some();
         let allowance = (!is_own).then(|| {
-            let memory = router.map_or(&*MEMORY, |router| &router.memory);
+            let memory = router.map_or(&*MEMORY, |router| &router.shared.memory);
             memory.total.fit(terminal.size_limits().message_bytes());
             options.fit(memory);
             memory.allowance(

@@ -86,7 +86,7 @@ impl GrpcServer {
             .copied()
             .collect();
         if config.max_inbound_bytes != MAX_INBOUND_BYTES {
-            let total = &router.memory.total;
+            let total = &router.shared.memory.total;
             total.set(config.max_inbound_bytes, "GrpcConfig::max_inbound_bytes");
         }
         if config.keep_alive == GrpcConfig::default().keep_alive {

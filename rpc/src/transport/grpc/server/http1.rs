@@ -89,8 +89,7 @@ where
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (connection, activity) = (Arc::clone(&called), activity.clone());
         let method = connection.router.resolve(request.uri().path());
-        let (call, admitted) =
-            InFlight::begin(&connection, method, connection.caller.is_critical(method));
+        let (call, admitted) = InFlight::begin(&connection, method);
         latest.send_replace(Arc::downgrade(&call));
         async move { Ok::<_, Infallible>(answer(&connection, activity, call, admitted, request).await) }
     });

@@ -47,7 +47,6 @@ impl InFlight {
     pub(crate) fn begin(
         connection: &Arc<ConnectionContext>,
         method: Option<&'static MethodDescriptor>,
-        is_critical: bool,
     ) -> (Arc<Self>, Admitted) {
         connection.calls.fetch_add(1, Relaxed);
         let ConnectionContext {
@@ -55,8 +54,7 @@ impl InFlight {
         } = &**connection;
         let mut permit = None;
         let memory = session.check_alive().and_then(|()| {
-            let place = caller.admit_call(is_critical)?;
-            let memory = caller.charge_call(is_critical, 0)?;
+            let (place, memory) = caller.admit_call(method)?;
             permit = Some(place);
             Ok(memory)
         });

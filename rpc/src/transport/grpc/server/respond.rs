@@ -37,7 +37,7 @@ pub(super) fn serve_call(
     guard: Option<SlotGuard>,
 ) -> impl Future<Output = ()> {
     // The place is held until the response was sent.
-    let (call, mut admitted) = InFlight::begin(&connection, method, request.body().is_critical);
+    let (call, mut admitted) = InFlight::begin(&connection, method);
     admitted.slot = guard.as_ref().map(|SlotGuard(slot)| Arc::clone(slot));
     async move {
         if connection.is_aborted() {

@@ -41,7 +41,7 @@ impl ServerState {
 
     pub(crate) fn new(router: Router, options: MessageOptions, config: GrpcConfig) -> Self {
         let (admission, router) = router.with_admission(config.limits());
-        options.fit(&router.memory);
+        options.fit(&router.shared.memory);
         Self {
             router,
             admission,
