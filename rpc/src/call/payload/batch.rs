@@ -11,7 +11,11 @@ use crate::wire::{self, WireError, limits::BATCH_BYTES};
 ///
 /// Iterating over a batch removes the messages from it, in order.
 #[derive(Clone, Debug)]
-pub struct Batch(Messages);
+pub struct Batch {
+    messages: Messages,
+    /// Whether the source knows that its end follows at once. A writer then sends both in one packet.
+    pub(crate) is_last: bool,
+}
 
 /// The number of messages that the reader of a body asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,16 +42,23 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 
 impl Batch {
     /// Batch without messages.
-    pub(crate) const EMPTY: Self = Self(Messages::Many(Bytes::new()));
+    pub(crate) const EMPTY: Self = Self::of(Messages::Many(Bytes::new()));
+
+    const fn of(messages: Messages) -> Self {
+        Self {
+            messages,
+            is_last: false,
+        }
+    }
 
     /// Creates a batch with one message.
     #[must_use]
     pub const fn one(message: Bytes) -> Self {
-        Self(Messages::One(message))
+        Self::of(Messages::One(message))
     }
 
     pub(crate) const fn size_bytes(&self) -> usize {
-        match &self.0 {
+        match &self.messages {
             Messages::One(bytes) | Messages::Many(bytes) => bytes.len(),
             #[cfg(feature = "grpc")]
             Messages::Prefixed(bytes) => bytes.len(),
@@ -57,7 +68,7 @@ impl Batch {
     /// Creates a batch from messages that this process has encoded, each preceded by its length. The total size must not exceed
     /// [`BATCH_BYTES`].
     pub(crate) const fn written(messages: Bytes) -> Self {
-        Self(Messages::Many(messages))
+        Self::of(Messages::Many(messages))
     }
 
     /// Parses the payload of a StreamData frame.
@@ -83,7 +94,7 @@ impl Batch {
             });
         }
         while wire::take_message(&mut rest)?.is_some() {}
-        Ok(Self(Messages::Many(payload)))
+        Ok(Self::of(Messages::Many(payload)))
     }
 
     /// Takes all complete, uncompressed messages at the beginning of `bytes` that are not longer than `limit_bytes`. Each message is
@@ -101,7 +112,7 @@ impl Batch {
             count += 1;
         }
         let whole_bytes = before - rest.len();
-        (count > 1).then(|| Self(Messages::Prefixed(bytes.split_to(whole_bytes))))
+        (count > 1).then(|| Self::of(Messages::Prefixed(bytes.split_to(whole_bytes))))
     }
 
     /// Takes the next message, or all. Returns `None` if there is none.
@@ -116,7 +127,7 @@ impl Batch {
     /// Returns whether all messages have been taken.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        match &self.0 {
+        match &self.messages {
             Messages::One(_) => false,
             Messages::Many(messages) => messages.is_empty(),
             #[cfg(feature = "grpc")]
@@ -128,7 +139,7 @@ impl Batch {
     #[cfg(feature = "grpc")]
     #[inline]
     pub(crate) fn first(&self) -> Option<&[u8]> {
-        match &self.0 {
+        match &self.messages {
             Messages::One(message) => Some(message),
             Messages::Many(messages) => wire::take_message(&mut &messages[..]).ok().flatten(),
             Messages::Prefixed(messages) => Some(split_prefixed(messages)?.0),
@@ -140,7 +151,7 @@ impl Batch {
     #[inline]
     pub(crate) fn drop_first(&mut self) {
         let len_bytes = self.skip_prefix();
-        match &mut self.0 {
+        match &mut self.messages {
             Messages::One(_) => *self = Self::EMPTY,
             Messages::Many(messages) | Messages::Prefixed(messages) => messages.advance(len_bytes),
         }
@@ -150,7 +161,7 @@ impl Batch {
     /// [`split_to`](Self::split_to) next.
     #[inline]
     pub(super) fn skip_prefix(&mut self) -> usize {
-        match &mut self.0 {
+        match &mut self.messages {
             Messages::One(message) => message.len(),
             Messages::Many(messages) => {
                 let mut rest = &messages[..];
@@ -174,7 +185,7 @@ impl Batch {
     /// Removes the message whose prefix was skipped.
     #[inline]
     pub(super) fn split_to(&mut self, len_bytes: usize) -> Bytes {
-        match &mut self.0 {
+        match &mut self.messages {
             Messages::One(message) => {
                 let message = mem::take(message);
                 *self = Self::EMPTY;
@@ -195,7 +206,7 @@ impl Batch {
     /// Returns the remaining messages as the payload of a StreamData frame, unless the batch stores a single message or messages with gRPC
     /// prefixes.
     pub(crate) const fn as_many(&self) -> Option<&Bytes> {
-        match &self.0 {
+        match &self.messages {
             Messages::Many(messages) => Some(messages),
             _ => None,
         }

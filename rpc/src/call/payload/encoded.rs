@@ -185,8 +185,10 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
         if self.whole_bytes == 0 {
             return Poll::Ready(next.map(|message| message.map(Batch::one)));
         }
+        let mut batch = self.take_batch();
+        batch.is_last = next.is_none();
         self.next = Some(next);
-        Poll::Ready(Some(Ok(self.take_batch())))
+        Poll::Ready(Some(Ok(batch)))
     }
 
     fn take_batch(&mut self) -> Batch {

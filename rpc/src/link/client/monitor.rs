@@ -37,8 +37,11 @@ const LOSSY_PERMILLE: u64 = 2;
 /// Mean size of packets below which the path has room. A sender that waits for the path fills its packets.
 const SMALL_PACKET_BYTES: u64 = 800;
 
-/// Time after the last loss until calls use one lane again.
-const SPREAD_TIME: Duration = Duration::from_secs(30);
+/// Number of intervals for which each interval with losses prolongs the spreading of calls.
+const SPREAD_INTERVALS: u32 = 3;
+
+/// Maximum time after the last loss until calls use one lane again.
+const MAX_SPREAD_TIME: Duration = Duration::from_secs(30);
 
 /// Starts the monitor of a connection on the current runtime.
 pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
@@ -54,13 +57,13 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
 /// Monitors the calls of a server to its client. The server itself detects a client that has failed.
 async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
-    let (mut packets, mut last_loss) = (traffic(state), None);
+    let (mut packets, mut spreading) = (traffic(state), Spreading::default());
     let mut paths = publish_paths(state);
     let broken = loop {
         select! {
             broken = state.link.closed() => break broken,
             () = &mut paths => {}
-            () = busy_interval(state) => adapt_to_path(&lanes, &mut packets, &mut last_loss),
+            () = busy_interval(state) => adapt_to_path(&lanes, &mut packets, &mut spreading),
         }
     };
     Box::pin(state.on_lost(&broken)).await;
@@ -180,11 +183,11 @@ async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
     let mut packets = traffic(state);
-    let (mut last_loss, mut last_ping) = (None, Instant::now());
+    let (mut spreading, mut last_ping) = (Spreading::default(), Instant::now());
     loop {
         let acknowledged = state.link.acknowledged();
         busy_interval(state).await;
-        adapt_to_path(lanes, &mut packets, &mut last_loss);
+        adapt_to_path(lanes, &mut packets, &mut spreading);
         // On a quiet link, an acknowledged keep-alive serves as the ping. Only a server that hangs behind a
         // working connection needs a Ping, and that server has ten timeouts.
         if state.link.keep_alive() > KEEP_ALIVE
@@ -278,7 +281,7 @@ fn traffic<L: Link>(state: &State<L>) -> (Packets, u64) {
 fn adapt_to_path<L: Link>(
     lanes: &Lanes<L>,
     before: &mut (Packets, u64),
-    last_loss: &mut Option<Instant>,
+    spreading: &mut Spreading,
 ) {
     let (now, sent_bytes) = traffic(&lanes.state);
     let (before, bytes_before) = mem::replace(before, (now, sent_bytes));
@@ -287,13 +290,47 @@ fn adapt_to_path<L: Link>(
     if (1..sent * SMALL_PACKET_BYTES).contains(&sent_bytes.saturating_sub(bytes_before)) {
         lanes.state.budget.path_has_room();
     }
-    let spread = if lost >= 2 && lost * 1000 >= sent * LOSSY_PERMILLE {
-        *last_loss = Some(Instant::now());
-        MAX_LANES
-    } else if last_loss.is_some_and(|at| at.elapsed() < SPREAD_TIME) {
-        MAX_LANES
-    } else {
-        1
-    };
-    lanes.set_spread(spread);
+    let is_lossy = lost >= 2 && lost * 1000 >= sent * LOSSY_PERMILLE;
+    let is_spread = spreading.update(is_lossy, lanes.state.liveness.config.interval);
+    lanes.set_spread(if is_spread { MAX_LANES } else { 1 });
+}
+
+/// The time until which calls are spread. It grows with the length of the losses, because spread calls share fewer packets and take
+/// nearly three times the processor time. A single burst then has a short effect.
+#[derive(Default)]
+struct Spreading(Option<Instant>);
+
+impl Spreading {
+    /// Counts an interval that has ended, and returns whether calls are spread in the next one.
+    fn update(&mut self, is_lossy: bool, interval: Duration) -> bool {
+        let now = Instant::now();
+        let mut left = self
+            .0
+            .map_or(Duration::ZERO, |end| end.saturating_duration_since(now));
+        if is_lossy {
+            left = left.saturating_add(interval.saturating_mul(SPREAD_INTERVALS));
+            self.0 = Some(now + left.min(MAX_SPREAD_TIME));
+        }
+        !left.is_zero()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_are_spread_for_a_time_that_grows_with_the_losses() {
+        const SECOND: Duration = Duration::from_secs(1);
+        for (lossy, expected) in [(0, 0), (1, 2), (5, 10), (100, 29)] {
+            let (mut spreading, mut after) = (Spreading::default(), 0);
+            for second in 0..lossy + 60 {
+                let is_spread = spreading.update(second < lossy, SECOND);
+                assert!(is_spread || second >= lossy);
+                after += u32::from(is_spread && second >= lossy);
+                sleep(SECOND).await;
+            }
+            assert_eq!(after, expected, "after {lossy} seconds with losses");
+        }
+    }
 }

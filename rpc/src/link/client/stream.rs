@@ -23,9 +23,12 @@ use crate::{
     wire::{FrameType, RequestId, ResponseHead, WireError},
 };
 
+/// Maximum size of a single request that its caller writes. It needs no budget, and fits the window of a stream that nobody reads.
+const SMALL_REQUEST_BYTES: usize = 4 * 1024;
+
 /// Opens a bidirectional stream for a call, sends the request and returns when the server has begun its response.
 ///
-/// The messages of the request are sent by a task of their own, so that they flow while the caller does not read the response.
+/// A large or streamed request is sent by a task of its own, so that it flows while the caller does not read the response.
 pub(super) async fn call<L: Link>(
     connection: Connection<L>,
     mut request: Request,
@@ -64,6 +67,16 @@ pub(super) async fn call<L: Link>(
         return answer(connection, reader, codec, permit)
             .await
             .inspect(|_| gap.number = None);
+    }
+    if body
+        .as_one()
+        .is_some_and(|it| it.len() <= SMALL_REQUEST_BYTES)
+    {
+        if let Err(error) = write_request(&mut writer, body).await {
+            writer.reset(code_of(&error));
+        }
+        drop(writer);
+        return answer(connection, reader, codec, permit).await;
     }
     if request.state.keeps_sending() {
         // The call keeps its place on the connection until both halves have ended.
@@ -184,11 +197,7 @@ impl RequestSender {
             };
             match written {
                 Ok(()) => delivered.await,
-                // The server stopped reading. Its response contains the reason.
-                Err(WriteError::Broken(_)) => writer.reset(StreamCode::Done),
-                // A request cannot carry an error, so the call is cancelled. Generated clients return the error of the request stream to
-                // their caller.
-                Err(WriteError::Status(_)) => writer.reset(StreamCode::Cancelled),
+                Err(error) => writer.reset(code_of(&error)),
             }
         });
         Self(Some(task.abort_handle()))
@@ -205,15 +214,22 @@ async fn write_request<S: SendHalf>(
     writer: &mut CallWriter<S>,
     body: Body,
 ) -> Result<(), WriteError> {
-    if body.as_one().is_none() {
-        // Send the head immediately, so that the server can begin the call before the first message is available.
-        writer.flush().await?;
-    }
     writer.write_body(body).await?;
     writer.put_end(&Metadata::new());
     writer.flush().await?;
     writer.finish();
     Ok(())
+}
+
+/// Returns the code that ends a request after this error.
+const fn code_of(error: &WriteError) -> StreamCode {
+    match error {
+        // The server stopped reading. Its response contains the reason.
+        WriteError::Broken(_) => StreamCode::Done,
+        // A request cannot carry an error, so the call is cancelled. Generated clients return the error of the request stream to
+        // their caller.
+        WriteError::Status(_) => StreamCode::Cancelled,
+    }
 }
 
 fn write_status<L: Link>(connection: &Connection<L>, error: WriteError) -> Status {

@@ -168,9 +168,6 @@ async fn write_response<S: SendHalf>(writer: &mut CallWriter<S>, response: Respo
     writer.put(FrameType::Response, Some(codec), false, |out| {
         ResponseHead::encode(&metadata, &Metadata::new(), out);
     });
-    if body.is_stream() && writer.flush().await.is_err() {
-        return false;
-    }
     let status = match writer.write_body(body).await {
         Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => {
             writer.put_end(&trailers);

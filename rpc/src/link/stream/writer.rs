@@ -239,7 +239,8 @@ impl<S: SendHalf> CallWriter<S> {
         !(self.batch.is_empty() && self.open.is_empty() && self.chunks.is_empty())
     }
 
-    /// Writes messages that were ready together. A single small message stays in the batch, to be written with the messages after it.
+    /// Writes messages that were ready together. A single small message stays in the batch, to be written with the messages after it,
+    /// and the last messages are written with the end.
     async fn write_messages(&mut self, messages: Batch) -> Result<(), WriteError> {
         match messages.as_many() {
             Some(small) => {
@@ -247,7 +248,9 @@ impl<S: SendHalf> CallWriter<S> {
                 let header = self.data_header(small.len());
                 self.open.extend_from_slice(&header);
                 self.put_payload(small.clone());
-                self.flush().await?;
+                if !messages.is_last {
+                    self.flush().await?;
+                }
             }
             None => {
                 for message in messages {
