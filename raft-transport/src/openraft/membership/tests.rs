@@ -184,10 +184,12 @@ async fn members_are_added_replaced_and_removed_while_the_cluster_runs() {
         })
         .await;
     }
+    // The others can commit the change without member 3, which may know member 4 only as a learner.
     third
-        .until("member 3 knows member 4", |it| it.knows(4))
+        .until("member 3 knows the voter 4", |it| {
+            it.knows(4) && it.voters() == [1, 2, 3, 4]
+        })
         .await;
-    assert_eq!(third.voters(), [1, 2, 3, 4]);
     for (id, digit, what) in [
         (4, "5", "member 4 exists with another key"),
         (5, "4", "member 4 has the same key"),
