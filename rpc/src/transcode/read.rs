@@ -7,6 +7,7 @@ use std::{
     borrow::Cow,
     collections::{BTreeMap, HashSet},
     fmt,
+    ops::Range,
 };
 
 use foldhash::fast::RandomState;
@@ -72,6 +73,9 @@ struct Reader<'a, T> {
     depth: u8,
     out: &'a mut Vec<u8>,
 }
+
+/// The position of a field in its plan, and the place of its encoding.
+type Written = (usize, Range<usize>);
 
 /// One value of a field.
 struct Item<'a> {
@@ -229,7 +233,7 @@ impl<'de> Reader<'_, Plan> {
     fn fields<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
         let plan = self.of;
         let (mut seen, mut oneofs) = (
-            SmallVec::<[usize; 16]>::new(),
+            SmallVec::<[Written; 8]>::new(),
             SmallVec::<[usize; 2]>::new(),
         );
         // The position after the highest one that was seen.
@@ -256,13 +260,28 @@ impl<'de> Reader<'_, Plan> {
                 }
                 oneofs.push(oneof);
             }
-            if position < next && seen.contains(&position) {
+            if position < next && seen.iter().any(|(other, _)| *other == position) {
                 return Err(given_twice(&name));
             }
-            seen.push(position);
+            seen.push((position, before..self.out.len()));
             next = next.max(position + 1);
         }
+        if !seen.is_sorted_by_key(|(position, _)| position) {
+            self.sort(&mut seen);
+        }
         Ok(())
+    }
+
+    /// Puts the last fields in the order of their numbers, so that the encoding does not depend on the order in the JSON.
+    fn sort(&mut self, fields: &mut [Written]) {
+        let start = fields[0].1.start;
+        let unsorted = SmallVec::<[u8; 256]>::from_slice(&self.out[start..]);
+        self.out.truncate(start);
+        fields.sort_unstable_by_key(|(position, _)| *position);
+        for (_, bytes) in fields {
+            self.out
+                .extend_from_slice(&unsorted[bytes.start - start..bytes.end - start]);
+        }
     }
 
     fn any<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
