@@ -123,11 +123,14 @@ impl Admin {
             (Instant::now(), JoinSet::new(), Vec::new(), MAX_DISTANCE);
         for channel in self.channels.values() {
             let status = NodeStatusClient::new(channel.clone());
-            asked.spawn(async move { tokio::try_join!(status.raft(), status.version()) });
+            asked.spawn(async move { tokio::join!(status.raft(), status.version()) });
         }
         while let Ok(Some(answer)) = tokio::time::timeout(wait, asked.join_next()).await {
-            if let Ok(Ok((status, release))) = answer {
-                check_release(status.id, &release.version)?;
+            if let Ok((Ok(status), release)) = answer {
+                // A member from before a recovery gets no other call than `raft`.
+                if let Ok(release) = release {
+                    check_release(status.id, &release.version)?;
+                }
                 wait = wait.min(began.elapsed() + patience);
                 self.generation.learn(status.term);
                 leaders.extend(status.leader.filter(|it| *it == status.id));
