@@ -46,7 +46,6 @@ mod ticket;
 
 pub use budget::Peaks;
 pub use client::Connection;
-pub(crate) use client::LivenessConfig;
 #[cfg(feature = "iroh")]
 pub(crate) use client::Offering;
 #[cfg(feature = "iroh")]
@@ -60,15 +59,19 @@ pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
 pub(crate) use limits::DEFAULT_MAX_CALLS;
 #[cfg(feature = "iroh")]
 pub(crate) use limits::MAX_UNREAD_STREAMS;
-pub(crate) use server::Limits;
 pub use server::serve;
 #[cfg(feature = "iroh")]
 pub(crate) use server::{Direction, ServedPeer, serve_in};
 pub use services::Services;
+// Users name these in `transport::iroh`, if that module exists.
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use silence::MAX_SILENCE;
 #[cfg(feature = "iroh")]
 pub(crate) use ticket::{Credential, FirstStream, Secret};
+#[cfg(feature = "iroh")]
+pub(crate) use {client::LivenessConfig, server::Limits};
+#[cfg(not(feature = "iroh"))]
+pub use {client::LivenessConfig, server::Limits};
 
 #[cfg(feature = "iroh")]
 pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
