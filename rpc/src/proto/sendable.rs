@@ -56,7 +56,7 @@ ways! {
     NEVER = 4: Never where [];
 }
 
-/// The way of a type of prost, which [`prost_field`](super::prost_field) implements.
+/// The way of a type of prost, which `prost_field.rs` implements.
 pub const PROST: u8 = 2;
 
 /// Stands for a field that no call sends, such as the local cause of an error.
