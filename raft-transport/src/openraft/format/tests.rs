@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use openraft::{
-    BasicNode, EntryPayload, raft,
-    type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, VoteOf},
+    BasicNode, EntryPayload, Membership, raft,
+    type_config::alias::{EntryOf, LeaderIdOf, LogIdOf, SnapshotMetaOf, VoteOf},
+    vote::RaftLeaderId as _,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -159,4 +160,54 @@ fn messages_keep_their_bytes() {
     assert_eq!(hex(&bytes), expected);
     let decoded = <(VoteOf<C>, SnapshotMetaOf<C>)>::from_bytes(&bytes).unwrap();
     assert_eq!(decoded, head);
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+struct Server {
+    rack: u64,
+    host: String,
+}
+
+openraft::declare_raft_types!(Own: D = String, R = (), Node = Server);
+
+/// The log stores an application's own types as openraft serializes them. These bytes are from openraft 0.10.0-alpha.37.
+#[test]
+fn own_types_that_the_alpha_has_stored_are_read() {
+    check_part(&VoteOf::<Own>::new_committed(5, 3), "050301");
+    let log_id = LogIdOf::<Own>::new(LeaderIdOf::<Own>::new(4, 2).to_committed(), 300);
+    let server = |id| Server {
+        rack: 7,
+        host: format!("h{id}"),
+    };
+    let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, server(id))));
+    let members = Membership::new(vec![[1, 2].into(), [2].into()], nodes).unwrap();
+    let cbor_head = "0402ac0205a2666c6f675f6964a2696c65616465725f6964a2647465726d04676e6f64655f69640265696e64657819012c\
+                     677061796c6f6164";
+    for (payload, postcard, cbor) in [
+        (
+            EntryPayload::Blank,
+            "0402ac02040402ac0200",
+            format!("{cbor_head}65426c616e6b"),
+        ),
+        (
+            EntryPayload::Normal("put".to_owned()),
+            "0402ac020103707574",
+            "0402ac020363707574".to_owned(),
+        ),
+        (
+            EntryPayload::Membership(members),
+            "0402ac02040402ac020202020102010203010702683102070268320307026833",
+            format!(
+                "{cbor_head}a16a4d656d62657273686970a267636f6e66696773828201028102656e6f646573a301a2647261636b0764686f7374626831\
+                 02a2647261636b0764686f737462683203a2647261636b0764686f7374626833"
+            ),
+        ),
+    ] {
+        let expected = EntryOf::<Own> { log_id, payload };
+        for stored in [postcard, &cbor] {
+            let byte = |at| u8::from_str_radix(&stored[at..at + 2], 16).unwrap();
+            let bytes = Vec::from_iter((0..stored.len()).step_by(2).map(byte));
+            assert_eq!(super::entry::read::<Own>(&bytes).as_ref(), Ok(&expected));
+        }
+    }
 }
