@@ -11,10 +11,8 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::Bytes;
-
 use crate::{
-    call::{Amount, Body, BodyStream, MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES, Part},
+    call::{Amount, Batch, Body, BodyStream, MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES, Part},
     platform::lock,
     status::{Result, Status},
 };
@@ -28,7 +26,7 @@ struct State {
     kept: KeptMessages,
     /// Whether all messages that were taken from `source` are kept.
     is_whole: bool,
-    /// Number of the current reader, and of the messages that it has read.
+    /// Number of the current reader, and of the batches that it has read.
     reader: u64,
     position: usize,
     handles: usize,
@@ -49,7 +47,7 @@ impl ReplayBuffer {
             }
         }
         let kept = KeptMessages {
-            messages: Vec::new(),
+            batches: Vec::new(),
             bytes: 0,
             total_bytes: Arc::clone(total_bytes),
         };
@@ -78,8 +76,8 @@ impl ReplayBuffer {
     pub(super) fn whole(&self) -> Option<Body> {
         let state = lock(&self.0);
         (state.is_whole && !state.source.is_stream()).then(|| {
-            let mut messages = state.kept.messages.clone().into_iter();
-            Body::from_fn(move |_, _| Poll::Ready(Part::of(messages.next().map(Ok))))
+            let mut batches = state.kept.batches.clone().into_iter();
+            Body::from_fn(move |_, _| Poll::Ready(Part::of(batches.next().map(Ok))))
         })
     }
 
@@ -96,7 +94,7 @@ impl Drop for ReplayBuffer {
     fn drop(&mut self) {
         let mut state = lock(&self.0);
         state.handles -= 1;
-        if state.handles == 0 && state.position == state.kept.messages.len() {
+        if state.handles == 0 && state.position == state.kept.batches.len() {
             state.give_up();
         }
     }
@@ -111,28 +109,28 @@ impl State {
 
 /// The messages that were read.
 struct KeptMessages {
-    messages: Vec<Bytes>,
+    batches: Vec<Batch>,
     bytes: usize,
     total_bytes: Arc<AtomicUsize>,
 }
 
 impl KeptMessages {
-    /// Keeps `message`. Returns whether the limits allow it.
-    fn keep(&mut self, message: &Bytes) -> bool {
-        let bytes = message.len() + MESSAGE_OVERHEAD_BYTES;
-        if !self.messages.is_empty() && self.bytes + bytes > MAX_KEPT_BYTES {
+    /// Keeps `batch`. Returns whether the limits allow it.
+    fn keep(&mut self, batch: &Batch) -> bool {
+        let bytes = batch.size_bytes() + BATCH_OVERHEAD_BYTES;
+        if !self.batches.is_empty() && self.bytes + bytes > MAX_KEPT_BYTES {
             return false;
         }
         let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         self.bytes += bytes;
-        self.messages.push(message.clone());
+        self.batches.push(batch.clone());
         total_bytes <= MAX_KEPT_TOTAL_BYTES
     }
 
     fn clear(&mut self) {
         self.total_bytes
             .fetch_sub(mem::take(&mut self.bytes), Ordering::Relaxed);
-        self.messages = Vec::new();
+        self.batches = Vec::new();
     }
 }
 
@@ -166,9 +164,9 @@ impl BodyStream for Reader {
                 "the call was sent again, and the new attempt receives its requests",
             )));
         }
-        if let Some(message) = state.kept.messages.get(state.position).cloned() {
+        if let Some(batch) = state.kept.batches.get(state.position).cloned() {
             state.position += 1;
-            return Poll::Ready(Ok(Part::Messages(message.into())));
+            return Poll::Ready(Ok(Part::Messages(batch)));
         }
         if state.handles == 0 || !state.is_whole {
             state.give_up();
@@ -176,24 +174,25 @@ impl BodyStream for Reader {
             drop(state);
             return source.poll_part(cx, amount);
         }
-        let next = ready!(state.source.poll_next(cx));
-        match &next {
-            Some(Ok(message)) if state.kept.keep(message) => state.position += 1,
+        let part = ready!(state.source.poll_part(cx, amount));
+        match &part {
+            Ok(Part::Messages(batch)) if state.kept.keep(batch) => state.position += 1,
+            Ok(Part::End(_)) => {}
             // An error of the request stream ends the call, on every transport.
-            Some(_) => state.give_up(),
-            None => {}
+            _ => state.give_up(),
         }
-        Poll::Ready(Part::of(next))
+        Poll::Ready(part)
     }
 }
 
-/// Memory that a kept message needs in addition to its content, in bytes.
-const MESSAGE_OVERHEAD_BYTES: usize = 64;
+/// Memory that a kept batch needs in addition to its content, in bytes.
+const BATCH_OVERHEAD_BYTES: usize = 64;
 
 #[cfg(test)]
 mod tests {
-    use crate::call::Batch;
     use std::{collections::VecDeque, future::poll_fn};
+
+    use bytes::Bytes;
 
     use super::*;
 
@@ -272,7 +271,7 @@ mod tests {
         assert_eq!(rest(&mut body).await, messages);
         assert_eq!(
             total_bytes.load(Ordering::Relaxed),
-            2 * (1 + MESSAGE_OVERHEAD_BYTES)
+            2 * (1 + BATCH_OVERHEAD_BYTES)
         );
         assert_eq!(rest(&mut inner.rewind().unwrap()).await, messages);
         drop(inner);
@@ -280,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn batches_are_preserved_when_nothing_is_kept() {
+    async fn batches_are_kept_and_replayed_whole() {
         /// Stream whose batches contain two messages each.
         struct Pairs;
 
@@ -303,8 +302,12 @@ mod tests {
         }
 
         let (mut body, buffer) = ReplayBuffer::record(Body::stream(Pairs), &Arc::default());
-        assert_eq!(together(&mut body).await, 1);
-        assert_eq!(together(&mut body).await, 1);
+        assert_eq!(body.next().await.unwrap().unwrap(), "alone");
+        assert_eq!(together(&mut body).await, 2);
+        let mut singly = buffer.rewind().unwrap();
+        for message in [&b"alone"[..], &[7], &[]] {
+            assert_eq!(singly.next().await.unwrap().unwrap(), message);
+        }
         let mut again = buffer.rewind().unwrap();
         drop(buffer);
         let counts = [
@@ -312,7 +315,7 @@ mod tests {
             together(&mut again).await,
             together(&mut again).await,
         ];
-        assert_eq!(counts, [1, 1, 2]);
+        assert_eq!(counts, [1, 2, 2]);
 
         let (mut body, buffer) = ReplayBuffer::record(Body::stream(Pairs), &Arc::default());
         drop(buffer);

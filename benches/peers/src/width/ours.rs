@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use blixard_rpc::{Channel, Router, connect, serve, setup::Serving};
+use blixard_rpc::{Channel, Router, connect, serve, setup::Serving, transport::grpc::GrpcServer};
 
 use super::{
     case::{Call, Caller, Case, Interface, Types, caller},
@@ -111,6 +111,9 @@ pub(super) async fn start(interface: Interface) -> Outcome<(String, Serving)> {
     let server = match interface {
         Interface::Iroh => serve(router()).bind(Net::LOOPBACK.bind()),
         Interface::Unix => serve(router()).local(socket_path()),
+        Interface::Json => serve(router()).grpc_with(Net::LOOPBACK.bind(), |router| {
+            GrpcServer::new(router).connect_protocol()
+        }),
         _ => serve(router()).grpc(Net::LOOPBACK.bind()),
     };
     let server = server.spawn().await?;
