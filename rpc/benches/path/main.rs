@@ -11,13 +11,16 @@ mod pipe;
 
 use std::{error::Error, sync::Arc, time::Duration};
 
+#[cfg(not(feature = "iroh"))]
+use blixard_rpc::link::{Limits, LivenessConfig};
+#[cfg(feature = "iroh")]
+use blixard_rpc::transport::iroh::{Limits, LivenessConfig};
 use blixard_rpc::{
     Channel, Memory, Result, Router, Streaming, iroh_service,
     link::{Connection, Peaks, Services, serve},
     middleware::{Authorize, Caller, Deadline, Limit, Measure, Retry, Trace},
     observe::Metrics,
     runner::{Carry, Gate, Migration, MigrationStrategy, Transport},
-    transport::iroh::{Limits, LivenessConfig},
 };
 use bytes::Bytes;
 use tokio::sync::watch;

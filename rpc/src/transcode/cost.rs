@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, mem};
 
+use memchr::{memchr_iter, memchr2};
 use prost_reflect::{Kind, MessageDescriptor, Value};
 
 use crate::{
@@ -31,15 +32,12 @@ impl Cost {
         setting: Option<usize>,
     ) -> Result<()> {
         let mut cost = Self::new(memory_limit_bytes(setting, json.len()));
-        let (mut bytes, mut is_string, mut commas) = (json.iter(), false, 0_usize);
+        let (mut rest, mut separators) = (json, 0);
         // Each open bracket, with the depth and the number of entries outside of it.
         let (mut open, mut depth, mut entries) = (Vec::<(u8, u32, usize)>::new(), 0, 0);
-        while let Some(byte) = bytes.next() {
+        while let Some(byte) = rest.split_off_first() {
             match byte {
-                b'"' => is_string = !is_string,
-                b'\\' => _ = bytes.next(),
-                b',' if is_string => commas += 1,
-                _ if is_string => {}
+                b'"' => rest = after_string(rest),
                 b'{' | b'[' => {
                     // As in protobuf, a repeated field is no level of its own.
                     let is_field = matches!((open.last(), byte), (Some((b'{', ..)), b'['));
@@ -57,12 +55,16 @@ impl Cost {
                     entries += 1;
                     cost.add(ENTRY_BYTES, depth);
                 }
-                b',' => cost.add(ENCODED_BYTES, depth),
+                b',' => {
+                    separators += 1;
+                    cost.add(ENCODED_BYTES, depth);
+                }
                 _ => {}
             }
         }
         cost.check()?;
         // A `FieldMask` is split at each comma.
+        let commas = memchr_iter(b',', json).count() - separators;
         cost.add(commas.saturating_mul(3 * VALUE_BYTES), 0);
         match cost.check() {
             Err(status) if may_contain_mask(message) => Err(status),
@@ -82,6 +84,18 @@ impl Cost {
         }
         Err(exceeded(limit_bytes))
     }
+}
+
+/// Skips the content of a string and its closing quote.
+#[inline]
+fn after_string(mut rest: &[u8]) -> &[u8] {
+    while let Some(at) = memchr2(b'"', b'\\', rest) {
+        if rest[at] == b'"' {
+            return &rest[at + 1..];
+        }
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    &[]
 }
 
 /// Returns the error of a conversion in either direction that exceeds the depth or this memory.
@@ -112,3 +126,20 @@ const ENCODED_BYTES: usize = 24;
 
 /// Memory of an entry while its object is read.
 const ENTRY_BYTES: usize = 160;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_ends_at_its_first_quote_without_an_escape() {
+        for (content, after) in [
+            (r#"a[{,"]"#, "]"),
+            (r#"\"\\",""#, r#",""#),
+            ("open", ""),
+            (r"open\", ""),
+        ] {
+            assert_eq!(after_string(content.as_bytes()), after.as_bytes());
+        }
+    }
+}

@@ -114,8 +114,11 @@ impl Transcoder {
             ignores_unknown: self.ignores_unknown,
             expands_cbor: self.expands_cbor,
         };
+        let text = str::from_utf8(json).map_err(|error| {
+            Status::invalid_argument(format!("the message is not valid JSON: {error}"))
+        })?;
         let (mut reader, mut encoded) = (
-            Deserializer::from_slice(json),
+            Deserializer::from_str(text),
             Vec::with_capacity(json.len() / 2),
         );
         if let Err(error) = settings
@@ -123,7 +126,7 @@ impl Transcoder {
             .and_then(|()| reader.end())
         {
             // Tracking the path copies each name, so only a second reading does that.
-            let (mut reader, mut track) = (Deserializer::from_slice(json), Track::new());
+            let (mut reader, mut track) = (Deserializer::from_str(text), Track::new());
             encoded.clear();
             let _ = settings.read(
                 serde_path_to_error::Deserializer::new(&mut reader, &mut track),
