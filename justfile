@@ -81,6 +81,11 @@ bench-python *ARGS:
     cargo build --release --locked -p peers --bin peers
     BLIXARD_PROGRAMS=$PWD/target/release bash .ci/python bench {{ARGS}}
 
+# Runs `just peers width` with the rows of the Python client. `just bench-width --only python/`.
+bench-width *ARGS:
+    cargo build --release --locked -p peers --bin peers
+    BLIXARD_PROGRAMS=$PWD/target/release bash .ci/python width {{ARGS}}
+
 # Runs a short selection of `just peers all`. `just bench --quick`, `just bench --only unary-256`, `just bench --json out.json`.
 bench *ARGS:
     cargo run --release -p peers -- all --only unary-64,items,upload {{ARGS}}

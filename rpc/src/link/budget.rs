@@ -371,7 +371,7 @@ impl fmt::Debug for Inner {
 pub(super) fn unread_exceeded(Exceeded(limit): Exceeded) -> Status {
     Status::resource_exhausted(format!(
         "the response was discarded, because its client did not read it in time: unread responses use as many of {limit} bytes as this \
-         client may use (`IrohServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
+         client may use (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
     ))
 }
 

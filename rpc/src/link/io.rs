@@ -1,6 +1,6 @@
 //! Traits of the connection and the streams that the protocol runs on, and the codes with which it ends them.
 //!
-//! The transport over iroh implements these traits for QUIC.
+//! The transport over iroh implements these traits for QUIC, and local transports for HTTP/2.
 
 use std::{
     fmt,
@@ -19,6 +19,10 @@ pub trait Link: Clone + Send + Sync + 'static {
     type Send: SendHalf;
     /// Receiving half of a stream.
     type Recv: RecvHalf;
+
+    /// The setting with which a server limits the calls on such a link.
+    #[doc(hidden)]
+    const MAX_CALLS_SETTING: &str = "Limits::max_calls";
 
     /// Opens a bidirectional stream. Waits while the peer's limit on streams is reached.
     fn open_bi(&self) -> impl Future<Output = Result<(Self::Send, Self::Recv), Broken>> + Send;
@@ -53,6 +57,12 @@ pub trait Link: Clone + Send + Sync + 'static {
 
     /// Returns the identity of the peer.
     fn peer(&self) -> Peer;
+
+    /// Returns the name of the peer in the errors of a client.
+    #[doc(hidden)]
+    fn name(&self) -> String {
+        self.peer().to_string()
+    }
 
     /// Returns the current route of the packets.
     fn network_path(&self) -> NetworkPath {

@@ -60,7 +60,7 @@ pub(crate) use limits::DEFAULT_MAX_CALLS;
 #[cfg(feature = "iroh")]
 pub(crate) use limits::MAX_UNREAD_STREAMS;
 pub use server::serve;
-#[cfg(feature = "iroh")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use server::{Direction, ServedPeer, serve_in};
 pub use services::Services;
 // Users name these in `transport::iroh`, if that module exists.

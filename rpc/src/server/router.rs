@@ -348,6 +348,13 @@ impl Router {
         }
     }
 
+    /// Describes the connection to the calls that do not describe it themselves.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn with_arrival(mut self, arrival: Arc<Arrival>) -> Self {
+        self.arrival = Some(arrival);
+        self
+    }
+
     /// Passes the shutdown signal of a server to the handlers.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn with_shutdown(mut self, shutdown: Shutdown) -> Self {

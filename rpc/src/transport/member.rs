@@ -103,7 +103,7 @@ impl Member {
     fn dispatch_rare(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
         #[cfg(feature = "grpc")]
         if let Self::Grpc(connection, identity) = self {
-            if request.codec != Codec::Protobuf {
+            if !connection.carries(request.codec) {
                 // This member has joined the group after the call was encoded.
                 return Box::pin(ready(Err(Status::wrong_codec(request.method.path()))));
             }
@@ -120,7 +120,7 @@ impl Member {
     ) -> impl Future<Output = Result<Response>> + Send {
         #[cfg(feature = "grpc")]
         if let Self::Grpc(connection, _) = self
-            && request.codec == Codec::Protobuf
+            && connection.carries(request.codec)
             && !ServerId::is_asked(&request)
         {
             return connection.dispatch(request).left_future();

@@ -6,6 +6,7 @@ mod children;
 mod conformance;
 #[cfg(unix)]
 mod exits;
+mod protocols;
 mod service;
 mod sockets;
 mod streams;

@@ -28,6 +28,8 @@ pub(crate) enum Interface {
     Unix,
     Child,
     Json,
+    /// The Python client over iroh, beside grpcio over TLS.
+    Python,
     /// Encoding and decoding in protobuf, without a call.
     Codec,
 }
@@ -117,6 +119,7 @@ impl Case {
             (Unix, &[Types::Message, Types::Serde]),
             (Child, &[Types::Message]),
             (Json, &[Types::Message]),
+            (Python, &[Types::Message]),
             (Codec, &[Types::Message]),
         ] {
             for (&types, message) in kinds
@@ -128,7 +131,7 @@ impl Case {
                     continue;
                 }
                 add(interface, types, Call::Unary, message, 1);
-                if interface != Codec && (1..=KIB).contains(&message.1) {
+                if !matches!(interface, Codec | Python) && (1..=KIB).contains(&message.1) {
                     add(interface, types, Call::Unary, message, 64);
                 }
             }
@@ -162,6 +165,7 @@ impl Case {
             (_, Interface::Grpc) => "tonic",
             (_, Interface::Unix | Interface::Child) => "tarpc",
             (_, Interface::Json) => "axum",
+            (_, Interface::Python) => "grpcio",
             (_, Interface::Codec) => "prost",
         }
     }

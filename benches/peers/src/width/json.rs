@@ -27,7 +27,7 @@ macro_rules! service {
         }
 
         /// Returns the message of a case in protobuf, and as serde_json writes it.
-        fn encoded(case: &Case) -> Outcome<[Vec<u8>; 2]> {
+        pub(super) fn encoded(case: &Case) -> Outcome<[Vec<u8>; 2]> {
             match case.shape {
                 $(Shape::$shape => {
                     let message: pb::$shape = case.message();

@@ -6,6 +6,7 @@ mod irpc;
 mod json;
 mod ours;
 mod process;
+mod python;
 mod run;
 mod shapes;
 mod tarpc;

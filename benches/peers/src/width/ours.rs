@@ -109,7 +109,7 @@ fn router() -> Router {
 /// Starts a server, and returns its target.
 pub(super) async fn start(interface: Interface) -> Outcome<(String, Serving)> {
     let server = match interface {
-        Interface::Iroh => serve(router()).bind(Net::LOOPBACK.bind()),
+        Interface::Iroh | Interface::Python => serve(router()).bind(Net::LOOPBACK.bind()),
         Interface::Unix => serve(router()).local(socket_path()),
         Interface::Json => serve(router()).grpc_with(Net::LOOPBACK.bind(), |router| {
             GrpcServer::new(router).connect_protocol()

@@ -9,7 +9,7 @@ use super::{
     case::{Call, Caller, Case, Interface},
     codec, irpc, json, ours,
     process::{Server, processor_time},
-    tarpc, tonic,
+    python, tarpc, tonic,
 };
 use crate::{Outcome, apart};
 
@@ -23,7 +23,12 @@ pub(crate) fn run(args: &[String]) -> Outcome<()> {
     let turns = options.value("--turns")?.map_or(5, std::num::NonZero::get);
     let mut rows = Vec::new();
     for case in Case::all(seed) {
-        if options.wants(&case.to_string()) {
+        if !options.wants(&case.to_string()) {
+            continue;
+        }
+        if case.interface == Interface::Python && python::script().is_none() {
+            println!("skipped {case}: run `just bench-width`");
+        } else {
             // Each case has a runtime of its own, whose end closes the connections.
             let measured = Runtime::new()?.block_on(measure(&case, turns, options.has("--ours")));
             rows.push((case, measured.map_err(|error| format!("{case}: {error}"))?));
@@ -44,7 +49,8 @@ pub(crate) fn serve(stack: &str, interface: &str) -> Outcome<()> {
         ("ours", interface) => apart::run(ours::start(interface)),
         (_, Interface::Child) => Runtime::new()?.block_on(tarpc::serve_parent()),
         (_, Interface::Iroh) => apart::run(irpc::start()),
-        (_, Interface::Grpc) => apart::run(async { Ok((tonic::start()?, ())) }),
+        (_, Interface::Grpc) => apart::run(async { Ok((tonic::start(false)?, ())) }),
+        (_, Interface::Python) => apart::run(async { Ok((tonic::start(true)?, ())) }),
         (_, Interface::Unix) => apart::run(async { Ok((tarpc::start()?, ())) }),
         (_, _) => apart::run(async { Ok((json::start_axum().await?, ())) }),
     }
@@ -77,6 +83,11 @@ async fn prepare(case: &Case) -> Outcome<([Caller; 2], [Option<Server>; 2])> {
                 Some(server),
             )
         }
+        Interface::Python => {
+            let server = Server::start("ours", case.interface)?;
+            let ours = python::prepare(case, &server.address, "width.message").await?;
+            (ours, Some(server))
+        }
         _ => ours::prepare(case).await?,
     };
     let (rival, server) = if case.call == Call::AfterLarge {
@@ -93,6 +104,7 @@ async fn prepare(case: &Case) -> Outcome<([Caller; 2], [Option<Server>; 2])> {
             Interface::Iroh => irpc::prepare(case, &server.address).await,
             Interface::Grpc => tonic::prepare(case, &server.address).await,
             Interface::Unix => tarpc::prepare(case, &server.address).await,
+            Interface::Python => python::prepare(case, &server.address, "width.v1").await,
             _ => json::prepare(case, &server.address, false).await,
         };
         (rival?, Some(server))

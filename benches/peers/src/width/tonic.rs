@@ -6,7 +6,7 @@ use futures_util::{
 };
 use tonic::{
     Request, Response, Status, Streaming,
-    transport::{Channel, Server, server::TcpIncoming},
+    transport::{Channel, Identity, Server, ServerTlsConfig, server::TcpIncoming},
 };
 
 use super::{
@@ -16,7 +16,11 @@ use super::{
         pb::{self, width_client::WidthClient, width_server::WidthServer},
     },
 };
-use crate::{Outcome, net::Net};
+use crate::{
+    Outcome,
+    net::Net,
+    tls::{NAME, Secrets},
+};
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -56,15 +60,21 @@ macro_rules! service {
 
 for_shapes!(service);
 
-pub(super) fn start() -> Outcome<String> {
+/// Returns the URL. With TLS, it returns the address and the certificate as JSON.
+pub(super) fn start(has_tls: bool) -> Outcome<String> {
     let incoming = TcpIncoming::bind(Net::LOOPBACK.bind())?.with_nodelay(Some(true));
-    let address = format!("http://{}", incoming.local_addr()?);
+    let (mut server, bound) = (Server::builder(), incoming.local_addr()?);
+    let mut address = format!("http://{bound}");
+    if has_tls {
+        let Secrets {
+            certificate, key, ..
+        } = Secrets::shared()?;
+        server = server
+            .tls_config(ServerTlsConfig::new().identity(Identity::from_pem(certificate, key)))?;
+        address = serde_json::to_string(&(format!("{NAME}:{}", bound.port()), certificate))?;
+    }
     let service = WidthServer::new(()).max_decoding_message_size(MAX_BYTES);
-    tokio::spawn(
-        Server::builder()
-            .add_service(service)
-            .serve_with_incoming(incoming),
-    );
+    tokio::spawn(server.add_service(service).serve_with_incoming(incoming));
     Ok(address)
 }
 

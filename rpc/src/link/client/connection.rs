@@ -233,7 +233,7 @@ impl<L: Link> Connection<L> {
         let state = self.state();
         state.fail(Status::unavailable(format!(
             "the connection to {} was closed by this side",
-            state.link.peer()
+            state.link.name()
         )));
         state.link.close(code, "closed");
     }

@@ -79,7 +79,7 @@ async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
         () = publish_paths(state) => return,
         status = detect_silence(&lanes) => status,
     };
-    tracing::warn!(peer = %state.link.peer(), %status, "closing the connection");
+    tracing::warn!(peer = %state.link.name(), %status, "closing the connection");
     state.fail(status);
     state
         .link
@@ -108,7 +108,7 @@ impl<L: Link> Drop for FailOnDrop<L> {
         // If the connection has ended before, the first reason remains.
         state.refuse(Status::unavailable(format!(
             "the runtime on which the connection to {} was made has ended: it must live as long as the calls",
-            state.link.peer()
+            state.link.name()
         )));
         state.fail_calls(&state.closed_status());
     }
@@ -153,7 +153,7 @@ async fn detect_silence<L: Link>(lanes: &Lanes<L>) -> Status {
         silent = silent => Some(silent),
         () = restarted(link, watched) => None,
     };
-    let peer = link.peer();
+    let peer = link.name();
     Status::unavailable(match lost {
         None => format!("{peer} has restarted, and no longer knows the connection"),
         Some(_) if link.check_path(false) => {
@@ -221,7 +221,7 @@ pub(super) async fn ping_once<L: Link>(lanes: &Lanes<L>) -> Result<Duration, Sta
     if let Some(waited) = wait_for_pong(lanes, &mut liveness.pongs(), liveness.next_ping()).await {
         return Err(Status::unavailable(format!(
             "{} has not answered a ping for {waited:?}: it is down, frozen or cut off",
-            lanes.state.link.peer(),
+            lanes.state.link.name(),
         )));
     }
     let round_trip = sent.elapsed();

@@ -161,7 +161,7 @@ fn release<L: Link>(state: &State<L>, place: Share) {
 /// Returns the status of a call that received no permit before its deadline.
 pub(super) fn limit_status<L: Link>(state: &State<L>, method: &Method) -> Status {
     if state.services().is_none() {
-        let (path, peer) = (method.path(), state.link.peer());
+        let (path, peer) = (method.path(), state.link.name());
         return Status::deadline_exceeded(format!(
             "{path}: not sent within its deadline, because {peer} has sent no hello"
         ))
@@ -169,10 +169,11 @@ pub(super) fn limit_status<L: Link>(state: &State<L>, method: &Method) -> Status
     }
     Status::deadline_exceeded(format!(
         "{}: not sent within its deadline, because {} calls are in flight on the connection to {}: that is the server's limit \
-         (`Limits::max_calls`)",
+         (`{}`)",
         method.path(),
         state.places.limit(),
-        state.link.peer(),
+        state.link.name(),
+        L::MAX_CALLS_SETTING,
     ))
     .with_not_accepted()
 }
@@ -182,7 +183,7 @@ fn deadlock_status<L: Link>(state: &State<L>) -> Status {
         "none of the {} calls in flight to {} has ended for {STALL_TIMEOUT:?}, and they may wait for this \
          call: raise the peer's limit (`Limits::max_calls`), or nest fewer calls",
         state.places.limit(),
-        state.link.peer(),
+        state.link.name(),
     ))
     .with_not_accepted()
 }

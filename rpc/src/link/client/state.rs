@@ -221,7 +221,7 @@ impl<L: Link> State<L> {
             (Some(()), None) => Ok(()),
             (None, None) => Err(Status::unavailable(format!(
                 "{} sent no hello within {HELLO_TIMEOUT:?}: is it a server of this protocol?",
-                self.link.peer()
+                self.link.name()
             ))
             .with_not_accepted()),
         }
@@ -257,7 +257,7 @@ impl<L: Link> State<L> {
     /// Records that the server has been silent for this time.
     pub(super) fn suspect(&self, silent: Duration) {
         let (peer, max_wait) = (
-            self.link.peer(),
+            self.link.name(),
             self.liveness.config.timeout.min(MAX_OUTAGE),
         );
         let until = Instant::now() + max_wait.saturating_sub(silent);
@@ -295,7 +295,7 @@ impl<L: Link> State<L> {
             let read = timeout(LAST_READ_TIMEOUT, readers.wait_for(|readers| *readers == 0));
             let mut status = self.closed_status();
             if read.await.is_err() {
-                tracing::debug!(peer = %self.link.peer(), "responses were left unread at the end of a connection");
+                tracing::debug!(peer = %self.link.name(), "responses were left unread at the end of a connection");
                 // The server may have answered any of the remaining calls.
                 status = status.with_accepted();
             }
@@ -316,7 +316,7 @@ impl<L: Link> State<L> {
     /// Closes the connection because the server violated the protocol.
     pub(super) fn break_protocol(&self, error: &WireError) {
         let status = wire_status(Side::Client, error);
-        tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the server broke the protocol: closing the connection");
+        tracing::warn!(peer = %self.link.name(), error = %OneLine(&error), "the server broke the protocol: closing the connection");
         self.fail(status);
         self.link.close(CloseCode::Protocol, &error.to_string());
     }
@@ -324,7 +324,7 @@ impl<L: Link> State<L> {
     fn draining_status(&self) -> Status {
         Status::unavailable(format!(
             "{} is shutting down and takes no new calls: call another replica, or this one again later",
-            self.link.peer()
+            self.link.name()
         ))
         .with_not_accepted()
     }
@@ -336,7 +336,7 @@ impl<L: Link> State<L> {
         {
             let message = format!(
                 "the server {} refuses this client: {}",
-                self.link.peer(),
+                self.link.name(),
                 OneLine(reason)
             );
             return Status::new(Code::from_number(number as u32), message)
@@ -346,12 +346,12 @@ impl<L: Link> State<L> {
         if let Broken::Closed(code, reason) = broken
             && *code == u64::from(UNKNOWN_PEER_CODE)
         {
-            return Status::permission_denied(format!("{}: {reason}", self.link.peer()))
+            return Status::permission_denied(format!("{}: {reason}", self.link.name()))
                 .with_not_accepted();
         }
         let status = Status::unavailable(format!(
             "the connection to {} ended: {broken}",
-            self.link.peer()
+            self.link.name()
         ))
         .with_source(broken.clone());
         // With these codes the server states that it has not begun the calls that it did not answer.

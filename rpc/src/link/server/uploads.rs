@@ -143,7 +143,7 @@ fn evict(link: &impl Link, uploads: &[Arc<Upload>], exceeded: Exceeded) {
 fn no_room(Exceeded(limit): Exceeded) -> Status {
     Status::resource_exhausted(format!(
         "the server has no room for more requests that their handlers have not read: all peers share {limit} bytes for \
-         unread streams (`IrohServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
+         unread streams (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
     ))
 }
 

@@ -264,7 +264,7 @@ const fn cause_of(code: u64) -> &'static str {
     if code == StreamCode::Protocol as u64 {
         ": its first frame was malformed, or did not arrive in time (`Limits::first_frame`)"
     } else if code == StreamCode::Cancelled as u64 {
-        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`)"
+        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`)"
     } else {
         ""
     }

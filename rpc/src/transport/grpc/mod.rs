@@ -65,6 +65,7 @@
 mod client;
 mod config;
 mod http2;
+mod linked;
 mod local;
 mod protocol;
 #[cfg(feature = "fuzzing")]

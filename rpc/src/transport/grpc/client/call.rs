@@ -85,6 +85,10 @@ impl MessageOptions {
             .or(self.send)
     }
 
+    pub(crate) fn user_agent(&self) -> Option<HeaderValue> {
+        self.user_agent.clone()
+    }
+
     pub(crate) fn set_user_agent(&mut self, user_agent: HeaderValue) {
         self.user_agent = Some(user_agent);
     }

@@ -30,12 +30,13 @@ use crate::platform::{self, Handle};
 use crate::{
     admission::{CallLimiter, LimiterPermit},
     call::{Body, Method, Request, Reroute, Response},
+    codec::Codec,
     connection::Destination,
     connection::{ChannelState, NetworkPath},
     connection::{Lifecycle, Phase},
     dispatch::{Dispatch, Refused, Terminal},
     metadata::{CONNECTION_REFUSED, Metadata},
-    method::Priority,
+    method::{Priority, ServiceDescriptor},
     oneway::Permits,
     status::{Result, Status},
     transport::grpc::{
@@ -44,6 +45,7 @@ use crate::{
             ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
             SilenceMonitor, Windows, client_builder,
         },
+        linked::{LinkedConnection, request_link},
         tcp::Tcp,
     },
 };
@@ -66,11 +68,15 @@ pub(crate) struct Settings {
     pub(crate) tcp: Option<Tcp>,
     /// Whether a pool may send new calls to another connection while this one is silent.
     pub(crate) is_replaceable: bool,
+    /// The name of the server in errors, if the connection may carry a link in place of gRPC.
+    pub(crate) link_name: Option<String>,
     /// The local and the remote address.
     pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
 }
 
 struct Inner {
+    /// Carries all calls, if the server has accepted it.
+    link: Option<LinkedConnection>,
     streams: Streams,
 
     /// Limits the calls in flight to the number that the server accepts at once. Calls wait here rather than in `h2`, which has no
@@ -99,6 +105,7 @@ impl GrpcConnection {
             keep_alive,
             addresses,
             is_replaceable,
+            link_name,
         } = settings;
         let socket = if origin.scheme == Some(Scheme::HTTPS) {
             ClientSocket::Tls
@@ -116,6 +123,14 @@ impl GrpcConnection {
         await_settings(&send, &mut connection, &receive_buffer)
             .await
             .map_err(|error| explained(error, &origin))?;
+        let mut link = None;
+        if let (Some(name), Some(authority)) = (link_name, &origin.authority)
+            && send.is_extended_connect_protocol_enabled()
+        {
+            let caller = (authority.clone(), options.user_agent());
+            let mut asked = Box::pin(request_link(send.clone(), &receive_buffer, caller, name));
+            link = run_until(&mut connection, &receive_buffer, |cx| asked.poll_unpin(cx)).await?;
+        }
         let keep_alive = keep_alive.and_then(|config| {
             let pings = connection.ping_pong()?;
             Some(KeepAliveMonitor::of_server(
@@ -144,6 +159,7 @@ impl GrpcConnection {
         platform::spawn(drive(
             connection,
             Monitor {
+                link: link.as_ref().map(LinkedConnection::borrowed),
                 send: Some(streams.send.clone()),
                 receive_buffer,
                 max_calls,
@@ -155,6 +171,7 @@ impl GrpcConnection {
             },
         ));
         Ok(Self(Arc::new(Inner {
+            link,
             streams,
             places,
             oneway: Permits::new(lifecycle.destination.clone()),
@@ -176,17 +193,25 @@ impl GrpcConnection {
         self.0.addresses.map(|it| it.1)
     }
 
+    /// Returns whether calls may have this codec. gRPC has only protobuf.
+    #[inline]
+    pub(crate) fn carries(&self, codec: Codec) -> bool {
+        codec == Codec::Protobuf || self.0.link.is_some()
+    }
+
     pub(super) fn lifecycle(&self) -> &Lifecycle {
-        &self.0.lifecycle
+        let link = self.0.link.as_ref();
+        link.map_or(&self.0.lifecycle, LinkedConnection::lifecycle)
     }
 
     pub(super) fn max_calls(&self) -> usize {
-        self.0.places.limit()
+        let link = self.0.link.as_ref();
+        link.map_or_else(|| self.0.places.limit(), LinkedConnection::max_calls)
     }
 
     /// Waits until the connection accepts no new calls, and returns the reason. Calls in flight may still complete.
     pub async fn retired(&self) -> Status {
-        self.0.lifecycle.retired().await
+        self.lifecycle().retired().await
     }
 
     /// Makes a call. Each call allocates this future and copies it, so large values are not held across an `await`.
@@ -347,6 +372,9 @@ const fn for_most_calls(max_calls: usize) -> usize {
 
 impl Dispatch for GrpcConnection {
     fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+        if let Some(link) = &self.0.link {
+            return link.dispatch(request).left_future();
+        }
         if request.is_oneway() {
             // Boxed, since the future would otherwise have several times the size that a call with a response needs.
             Box::pin(self.call_oneway(request)).left_future()
@@ -354,6 +382,7 @@ impl Dispatch for GrpcConnection {
             let refused = request.attempt.executions.send();
             self.call(request).inspect_err(refused).right_future()
         }
+        .right_future()
     }
 
     #[inline]
@@ -364,11 +393,16 @@ impl Dispatch for GrpcConnection {
 
 impl Terminal for GrpcConnection {
     fn destination(&self) -> Option<Destination> {
-        Some(self.0.lifecycle.destination.clone())
+        Some(self.lifecycle().destination.clone())
+    }
+
+    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
+        let link = self.0.link.as_ref();
+        link.map_or(Codec::Protobuf, |link| link.codec(service))
     }
 
     fn channel_state(&self) -> ChannelState {
-        self.0.lifecycle.state(NetworkPath::Other)
+        self.lifecycle().state(NetworkPath::Other)
     }
 }
 
@@ -376,7 +410,7 @@ impl fmt::Debug for GrpcConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GrpcConnection")
             .field("origin", &self.0.streams.origin)
-            .field("retired", &self.0.lifecycle.refusal())
+            .field("retired", &self.lifecycle().refusal())
             .finish_non_exhaustive()
     }
 }
@@ -398,14 +432,25 @@ async fn await_settings<I>(
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
-    run_until(send, connection, receive_buffer, |calls| {
-        calls != UNKNOWN_MAX_CALLS
-    })
+    let allows = |is_enough: fn(usize) -> bool| {
+        move |_: &mut Context<'_>| {
+            if is_enough(send.current_max_send_streams()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        }
+    };
+    run_until(
+        connection,
+        receive_buffer,
+        allows(|calls| calls != UNKNOWN_MAX_CALLS),
+    )
     .await?;
     if send.current_max_send_streams() > 0 {
         return Ok(());
     }
-    let allowed = run_until(send, connection, receive_buffer, |calls| calls > 0);
+    let allowed = run_until(connection, receive_buffer, allows(|calls| calls > 0));
     timeout(ZERO_CALLS_TIMEOUT, allowed)
         .await
         .unwrap_or_else(|_| {
@@ -416,13 +461,12 @@ where
         })
 }
 
-/// Drives the connection until the number of concurrent calls that the server accepts satisfies `condition`.
-async fn run_until<I>(
-    send: &SendRequest<Bytes>,
+/// Drives the connection until `poll` is ready.
+async fn run_until<I, T>(
     connection: &mut h2::client::Connection<I, Bytes>,
     receive_buffer: &ReceiveBuffer,
-    condition: impl Fn(usize) -> bool,
-) -> Result<(), Error>
+    mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
+) -> Result<T, Error>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
@@ -432,8 +476,7 @@ where
         match polled {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error.into())),
             Poll::Ready(Ok(())) => Poll::Ready(Err("the server closed the connection".into())),
-            Poll::Pending if condition(send.current_max_send_streams()) => Poll::Ready(Ok(())),
-            Poll::Pending => Poll::Pending,
+            Poll::Pending => poll(cx).map(Ok),
         }
     })
     .await
@@ -457,6 +500,7 @@ fn explained(error: Error, origin: &Origin) -> Error {
 
 /// State that the connection's task polls together with the connection.
 struct Monitor {
+    link: Option<LinkedConnection>,
     /// Detects that the connection accepts no new calls. `None` after that, or when the last clone of the connection
     /// was dropped.
     send: Option<SendRequest<Bytes>>,
@@ -496,11 +540,14 @@ impl Monitor {
             }
         }
         let was_suspect = self.silence.is_suspect();
-        if let Poll::Ready(reason) = self.silence.poll_lost(cx, self.places.is_busy()) {
+        let link = self.link.as_ref();
+        let is_busy = self.places.is_busy() || link.is_some_and(LinkedConnection::is_busy);
+        if let Poll::Ready(reason) = self.silence.poll_lost(cx, is_busy) {
             return Poll::Ready(Status::unavailable(reason));
         }
         if self.silence.is_suspect() != was_suspect {
-            self.lifecycle.enter(if was_suspect {
+            let lifecycle = link.map_or(&*self.lifecycle, LinkedConnection::lifecycle);
+            lifecycle.enter(if was_suspect {
                 Phase::Ready
             } else {
                 Phase::Suspect(Status::unavailable("the server is silent"))
@@ -540,6 +587,13 @@ where
                     Ok(()) => "was closed".to_owned(),
                     Err(error) => format!("was lost: {error}"),
                 });
+            }
+            if monitor
+                .link
+                .as_ref()
+                .is_some_and(|linked| linked.link().is_over())
+            {
+                return Poll::Ready("was closed".to_owned());
             }
             let had_handle = monitor.send.is_some();
             if let Poll::Ready(status) = monitor.poll(cx) {
@@ -599,6 +653,7 @@ mod tests {
             max_silence: Duration::MAX,
             tcp: None,
             is_replaceable: true,
+            link_name: None,
             addresses: None,
         };
         let opened = GrpcConnection::open(near, settings, PingRules::default());

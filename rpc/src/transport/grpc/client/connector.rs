@@ -417,6 +417,8 @@ impl GrpcConnector {
             tcp,
             addresses,
             is_replaceable: !peer.is_stream(),
+            // Only requests of gRPC have a path that could take a prefix.
+            link_name: (peer.is_local() && self.origin.prefix.is_none()).then(|| peer.to_string()),
         }
     }
 

@@ -49,6 +49,7 @@ pub(crate) struct ReceiveBuffer {
     traffic: Traffic,
     /// `None` on clients.
     memory: Option<Arc<Allowance>>,
+    is_uncharged: AtomicBool,
     /// Task of the connection, while frames wait for a flush that was skipped.
     pub(super) unflushed: AtomicWaker,
     streams: Mutex<Vec<Weak<Mutex<BufferedStream>>>>,
@@ -112,6 +113,7 @@ impl ReceiveBuffer {
             charge: self
                 .memory
                 .as_ref()
+                .filter(|_| !self.is_uncharged.load(Ordering::Relaxed))
                 .map(|memory| Charge::new(memory, is_critical)),
             refusal: None,
         }));
@@ -144,6 +146,11 @@ impl ReceiveBuffer {
             awaited.caller.clone_from(cx.waker());
             awaited.poll(Incoming::Direct)
         })
+    }
+
+    /// Leaves the memory of further streams to the protocol that runs on them.
+    pub(crate) fn stop_charging(&self) {
+        self.is_uncharged.store(true, Ordering::Relaxed);
     }
 
     /// Records that the windows of the streams are being reduced.

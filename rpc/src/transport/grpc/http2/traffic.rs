@@ -140,6 +140,11 @@ impl Traffic {
             .wrapping_add(self.written_bytes())
     }
 
+    /// Returns whether the socket was full at the last write.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.load(Relaxed)
+    }
+
     /// Returns whether no request has arrived after the request on this stream.
     pub(crate) fn is_newest(&self, stream: u32) -> bool {
         stream >= self.newest_stream.load(Relaxed)

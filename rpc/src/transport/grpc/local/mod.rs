@@ -1,11 +1,14 @@
 //! Connections within one machine: local sockets, child processes, and byte streams of the program.
 //!
-//! This module only opens the streams. They carry the same HTTP/2 as TCP does, through the same client and server.
+//! This module only opens the streams. They carry HTTP/2 through the same client and server as TCP does.
 
 mod child;
+mod input;
 #[cfg(windows)]
 mod named_pipe;
 mod output;
+#[cfg(target_os = "linux")]
+mod pipes;
 mod single;
 mod stdio;
 mod stray_output;

@@ -1,4 +1,4 @@
-//! [`Output`]: the standard output of a child, written by a thread of its own.
+//! [`Output`]: the standard output of a child, with a thread that writes what the runtime cannot write at once.
 //!
 //! The threads of `tokio::fs` can all be busy with blocking work, and a handler can block the whole runtime. Neither must make the
 //! parent take the child for dead. While input waits for the runtime, the thread therefore sends frames that receivers ignore.
@@ -21,7 +21,11 @@ use crate::{
     transport::grpc::http2::{FrameScanner, IGNORED},
 };
 
-pub(super) struct Output(Arc<Shared>);
+pub(super) struct Output {
+    shared: Arc<Shared>,
+    /// The same output as a file that does not block, if the system has one.
+    direct: Option<File>,
+}
 
 #[derive(Default)]
 struct Shared {
@@ -33,16 +37,25 @@ struct Shared {
 struct State {
     /// The bytes that the thread has not taken yet.
     queued: Vec<u8>,
+    /// Follows all bytes that were accepted. `None` before the SETTINGS, which must be the first frame.
+    frames: Option<FrameScanner>,
     is_writing: bool,
     is_dropped: bool,
     error: Option<ErrorKind>,
     waker: Option<Waker>,
 }
 
+impl State {
+    const fn is_flushed(&self) -> bool {
+        self.queued.is_empty() && !self.is_writing
+    }
+}
+
 impl Output {
     /// `has_unread_input` returns whether the runtime has left input of the parent unread.
     pub(super) fn start(
         file: File,
+        direct: Option<File>,
         has_unread_input: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
@@ -50,7 +63,7 @@ impl Output {
         thread::Builder::new()
             .name("rpc-stdout".into())
             .spawn(move || of_thread.write(file, has_unread_input))?;
-        Ok(Self(shared))
+        Ok(Self { shared, direct })
     }
 
     /// Runs `change` when `is_ready` holds.
@@ -60,7 +73,7 @@ impl Output {
         is_ready: fn(&State) -> bool,
         change: impl FnOnce(&mut State) -> T,
     ) -> Poll<io::Result<T>> {
-        let mut state = lock(&self.0.state);
+        let mut state = lock(&self.shared.state);
         if let Some(error) = state.error {
             return Poll::Ready(Err(error.into()));
         }
@@ -74,8 +87,7 @@ impl Output {
 
 impl Shared {
     fn write(&self, mut file: File, has_unread_input: impl Fn() -> bool) {
-        // `None` before the SETTINGS, which must be the first frame.
-        let (mut frames, mut bytes) = (None::<FrameScanner>, Vec::new());
+        let mut bytes = Vec::new();
         loop {
             let is_idle = |state: &mut State| state.queued.is_empty() && !state.is_dropped;
             let waited =
@@ -87,16 +99,16 @@ impl Shared {
             if bytes.is_empty() && state.is_dropped {
                 return;
             }
-            state.is_writing = true;
-            drop(state);
-
-            if !bytes.is_empty() {
-                frames.get_or_insert_default().skip(&bytes);
-            } else if frames.as_ref().is_some_and(FrameScanner::is_between_frames)
+            let frames = state.frames.as_ref();
+            if bytes.is_empty()
+                && frames.is_some_and(FrameScanner::is_between_frames)
                 && has_unread_input()
             {
                 bytes.extend(HEARTBEAT);
             }
+            state.is_writing = true;
+            drop(state);
+
             let error = file.write_all(&bytes).err().map(|error| error.kind());
 
             let mut state = lock(&self.state);
@@ -128,13 +140,24 @@ impl AsyncWrite for Output {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = self.poll(
-            cx,
-            |state| state.queued.len() < MAX_QUEUED_BYTES,
-            |state| state.queued.write_vectored(slices),
-        )?;
-        self.0.changed.notify_one();
-        written
+        let write = |state: &mut State| {
+            let direct = self.direct.as_ref().filter(|_| state.is_flushed());
+            // The thread reports an error when it tries the same bytes.
+            let written = direct.and_then(|mut file| file.write_vectored(slices).ok());
+            let mut written_bytes = written.unwrap_or(0);
+            for slice in slices {
+                state.frames.get_or_insert_default().skip(slice);
+                state
+                    .queued
+                    .extend_from_slice(&slice[written_bytes.min(slice.len())..]);
+                written_bytes = written_bytes.saturating_sub(slice.len());
+            }
+            if !state.queued.is_empty() {
+                self.shared.changed.notify_one();
+            }
+            slices.iter().map(|slice| slice.len()).sum()
+        };
+        self.poll(cx, |state| state.queued.len() < MAX_QUEUED_BYTES, write)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -142,11 +165,7 @@ impl AsyncWrite for Output {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll(
-            cx,
-            |state| state.queued.is_empty() && !state.is_writing,
-            |_| (),
-        )
+        self.poll(cx, State::is_flushed, |_| ())
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -156,8 +175,8 @@ impl AsyncWrite for Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        lock(&self.0.state).is_dropped = true;
-        self.0.changed.notify_one();
+        lock(&self.shared.state).is_dropped = true;
+        self.shared.changed.notify_one();
     }
 }
 

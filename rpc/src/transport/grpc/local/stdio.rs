@@ -2,19 +2,18 @@
 
 use std::{
     fs::File,
-    io::{self, ErrorKind, IsTerminal as _, Read as _},
+    io::{self, IsTerminal as _},
     process,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures_util::stream::poll_fn;
-use tokio::sync::mpsc;
-use tokio_util::{io::StreamReader, sync::CancellationToken};
+use tokio_util::{io::InspectReader, sync::CancellationToken};
 
-use super::output::Output;
+#[cfg(target_os = "linux")]
+use super::pipes;
+use super::{input::Input, output::Output};
 use crate::{
     platform::{Signals, print_warning},
     transport::grpc::socket::ByteStream,
@@ -24,7 +23,7 @@ use crate::{
 /// of the connection, because a parent that is dead or behind `ssh` cannot kill a child that hangs. A program whose server
 /// has `failed` to start decides itself whether it goes on.
 ///
-/// Both are used in blocking mode, because other processes may share them.
+/// Both stay in blocking mode, because other processes may share them.
 pub(crate) fn take_stdio(
     exit_after: Duration,
     failed: CancellationToken,
@@ -42,25 +41,26 @@ pub(crate) fn take_stdio(
     }
     Signals::leave_interrupt_to_parent()?;
     let (input, output) = detach()?;
-    // The shutdown of a runtime would wait for a read of `tokio::io::stdin`, and so for the client.
-    let (sender, mut chunks) = mpsc::channel(MAX_CHUNKS);
-    let unread = sender.downgrade();
-    let output = Output::start(output, move || {
-        unread
-            .upgrade()
-            .is_some_and(|sender| sender.capacity() < MAX_CHUNKS)
-    })?;
+    #[cfg(target_os = "linux")]
+    let direct = (pipes::input(&input).ok(), pipes::output(&output).ok());
+    #[cfg(not(target_os = "linux"))]
+    let direct = (None, None);
+    let Input {
+        reader,
+        has_unread,
+        until_end,
+    } = direct.0.unwrap_or_else(|| Input::forwarded(input));
+    let output = Output::start(output, direct.1, has_unread)?;
     let end = EndsProcess(exit_after, failed.clone());
     thread::Builder::new()
         .name("rpc-stdin".into())
         .spawn(move || {
             let _end = EndsProcess(exit_after, failed);
-            forward(input, sender);
+            until_end();
         })?;
-    let input = StreamReader::new(poll_fn(move |cx| {
+    let input = InspectReader::new(reader, move |_| {
         let _end = &end;
-        chunks.poll_recv(cx)
-    }));
+    });
     Ok(Box::new(tokio::io::join(input, output)))
 }
 
@@ -108,22 +108,3 @@ fn detach() -> io::Result<(File, File)> {
     let output = io::stdout().as_handle().try_clone_to_owned()?;
     Ok((input.into(), output.into()))
 }
-
-/// Reads the input to its end, also after the server has stopped.
-fn forward(mut input: File, chunks: mpsc::Sender<io::Result<Bytes>>) {
-    let mut buffer = vec![0; CHUNK_BYTES];
-    loop {
-        match input.read(&mut buffer) {
-            Ok(0) => return,
-            Ok(bytes) => drop(chunks.blocking_send(Ok(Bytes::copy_from_slice(&buffer[..bytes])))),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return drop(chunks.blocking_send(Err(error))),
-        }
-    }
-}
-
-/// Number of reads ahead of the server. They find the end of the input while a handler blocks the runtime.
-const MAX_CHUNKS: usize = 1024;
-
-/// Capacity of a pipe on Linux.
-const CHUNK_BYTES: usize = 64 * 1024;

@@ -97,6 +97,13 @@ impl MessageOptions {
         (own.max(of_dispatch), own.message_bytes())
     }
 
+    /// Returns whether the options say nothing that the router does not say, given its preferred encoding.
+    pub(super) fn follow(&self, router: Option<Encoding>) -> bool {
+        self.max_message_bytes.is_none()
+            && self.accept == Encoding::ALL
+            && self.send.first() == router.as_ref()
+    }
+
     /// Lets the default total of memory follow the limit of this transport.
     pub(super) fn fit(&self, memory: &InboundMemory) {
         memory.total.fit(self.sizes(SizeLimits::new()).1);

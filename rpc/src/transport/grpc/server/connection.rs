@@ -16,6 +16,7 @@ use tokio::{sync::Notify, time::sleep};
 use super::{
     call::Admitted,
     caller::Callers,
+    link_offer::LinkOffer,
     protocols::{Protocols, ResponseBody},
     shutdown::{ConnectionShutdown, MaxAge},
     state::ServerState,
@@ -40,6 +41,7 @@ pub(crate) struct ConnectionContext {
     pub(crate) session: Session,
     /// The answer to all calls of a client that was not admitted. gRPC has no status for a connection.
     pub(super) refusal: Option<Status>,
+    pub(super) link_offer: Option<Box<LinkOffer>>,
     pub(crate) peer: Peer,
     pub(super) callers: Callers,
     pub(crate) caller: Arc<Caller>,
@@ -65,7 +67,7 @@ impl ConnectionContext {
         socket: HttpCaller,
         meter: impl Fn() -> Traffic + Send + 'static,
     ) -> (Arc<Self>, Presence) {
-        let (presence, router) =
+        let (mut presence, router) =
             shared
                 .router
                 .for_connection(caller.peer().clone(), "grpc", caller.standing());
@@ -85,6 +87,10 @@ impl ConnectionContext {
                     .expect("the entry is valid");
                 status
             });
+        let link_offer = match refusal {
+            None => Box::pin(LinkOffer::to(&caller, &mut presence, shared)).await,
+            Some(_) => None,
+        };
         presence.begin()(None);
         let arrival = Arrival {
             memory: Some(Arc::clone(caller.memory())),
@@ -95,6 +101,7 @@ impl ConnectionContext {
             router: Arc::new(router),
             session: presence.session.clone(),
             refusal,
+            link_offer: link_offer.map(Box::new),
             shared: Arc::clone(shared),
             caller,
             peer: presence.session.peer().clone(),

@@ -197,7 +197,9 @@ where
     }
     if !io.is_http2() {
         // The handshake fails, and its bytes show the client which protocol this port speaks.
-        return Box::pin(http2::shake_hands(shared, io)).await.map(drop);
+        return Box::pin(http2::shake_hands(shared, io, false))
+            .await
+            .map(drop);
     }
     // Clients of Unix sockets have no host name to send, and may send the path of the socket instead.
     let io = PathAuthority::new(io, matches!(peer, Peer::Unknown | Peer::Local { .. }));

@@ -41,6 +41,7 @@ use crate::{
             CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
             ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
         },
+        linked::{ServedLink, asks_for_link},
         protocol::headers::{LINE, find, is_grpc},
         socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
         tcp::Tcp,
@@ -78,7 +79,11 @@ where
         ConnectionContext::new(shared, caller, socket, move || buffer.traffic().measured()).await;
     let (io, returned) = ReturnOnDrop::new(io);
     let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
-    let h2 = Box::pin(shake_hands(shared, Gather::new(io, &receive_buffer))).await?;
+    let (io, offers_link) = (
+        Gather::new(io, &receive_buffer),
+        connection.link_offer.is_some(),
+    );
+    let h2 = Box::pin(shake_hands(shared, io, offers_link)).await?;
     let is_responding = observed(pin!(serve_calls(
         shared,
         h2,
@@ -98,12 +103,19 @@ where
 }
 
 /// Sends the settings of the server, and reads the preface of the client.
-pub(super) async fn shake_hands<I>(shared: &ServerState, io: I) -> io::Result<Connection<I, Chunk>>
+pub(super) async fn shake_hands<I>(
+    shared: &ServerState,
+    io: I,
+    offers_link: bool,
+) -> io::Result<Connection<I, Chunk>>
 where
     I: AsyncRead + AsyncWrite + Unpin,
 {
-    let handshake = server_builder(&shared.config, shared.router.size_limits()).handshake(io);
-    timeout(shared.config.handshake_timeout, handshake)
+    let mut builder = server_builder(&shared.config, shared.router.size_limits());
+    if offers_link {
+        builder.enable_connect_protocol();
+    }
+    timeout(shared.config.handshake_timeout, builder.handshake(io))
         .await?
         .map_err(io::Error::other)
 }
@@ -145,6 +157,7 @@ where
     let mut batch = VecDeque::new();
     let mut schedule = Schedule::new(Order::BeforeOneway);
     let mut sequencers = HashMap::new();
+    let mut link = None::<ServedLink<Chunk>>;
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -197,7 +210,18 @@ where
         select! {
             accepted = accepted => match accepted {
                 Some(Ok(())) => {
-                    start_batch(&mut batch, &connection, &mut shutdown, &mut schedule, &mut sequencers);
+                    if let Some(offer) = &connection.link_offer
+                        && cut.is_none()
+                        && batch.front().is_some_and(|(request, respond)| asks_for_link(request, respond))
+                        && let Some(first) = batch.pop_front()
+                    {
+                        link = offer.serve(first, (&connection.router, &connection.callers), receive_buffer);
+                        shutdown.without_wait();
+                    }
+                    match &link {
+                        Some(link) => batch.drain(..).for_each(|(request, respond)| link.accept(request, respond)),
+                        None => start_batch(&mut batch, &connection, &mut shutdown, &mut schedule, &mut sequencers),
+                    }
                 }
                 Some(Err(error)) => {
                     broke(&connection, &error);
@@ -216,6 +240,7 @@ where
                 shutdown.begin();
             }
             Some(()) = OptionFuture::from(cut.as_mut()) => return false,
+            Some(_) = OptionFuture::from(link.as_mut().map(|link| &mut link.task)) => break,
             step = shutdown.next() => match step {
                 Step::Drain => {
                     cut = Some(Box::pin(connection.subscriber_overdue()));
@@ -223,21 +248,25 @@ where
                     if connection.on_drain(&mut shutdown) {
                         receive_buffer.traffic().send_next(farewell(UNKNOWN_PEER));
                     }
-                    h2.graceful_shutdown();
+                    match &link {
+                        // After a GOAWAY, the calls in flight would get no streams for large responses.
+                        Some(link) => link.drain(),
+                        None => h2.graceful_shutdown(),
+                    }
                 }
                 Step::CloseIdle => closes_idle = true,
                 Step::Abort => {
                     closes_idle = true;
                     connection.abort();
+                    link.iter().for_each(|link| link.abort(connection.abort_status().message()));
                 }
-                Step::Close => {
-                    h2.abrupt_shutdown(Reason::NO_ERROR);
-                    let closed = poll_fn(|cx| h2.poll_closed(cx));
-                    return timeout(LINGER, closed).await.is_ok();
-                }
+                Step::Close => break,
             }
         }
     }
+    h2.abrupt_shutdown(Reason::NO_ERROR);
+    let closed = poll_fn(|cx| h2.poll_closed(cx));
+    timeout(LINGER, closed).await.is_ok()
 }
 
 /// Starts calls until their responses should be written.

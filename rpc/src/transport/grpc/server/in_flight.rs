@@ -110,7 +110,7 @@ impl Drop for InFlight {
 #[derive(Default)]
 pub(crate) struct Chunk {
     bytes: Bytes,
-    /// `None` for an empty chunk that only ends a response.
+    /// `None` for the data of a link, and for an empty chunk that only ends a response.
     call: Option<Arc<InFlight>>,
 }
 
@@ -121,6 +121,13 @@ impl Chunk {
             bytes,
             call: Some(Arc::clone(call)),
         }
+    }
+}
+
+/// Data of a link, which counts its unsent responses itself.
+impl From<Bytes> for Chunk {
+    fn from(bytes: Bytes) -> Self {
+        Self { bytes, call: None }
     }
 }
 

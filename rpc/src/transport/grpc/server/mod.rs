@@ -12,6 +12,7 @@ mod handshake;
 mod http1;
 mod http2;
 mod in_flight;
+mod link_offer;
 mod listener;
 mod mounted;
 mod protocols;

@@ -137,6 +137,11 @@ impl ConnectionShutdown {
         self.abort_at.take_if(|_| !self.server_ends);
     }
 
+    /// Drains without waiting for another call, because the client loses none.
+    pub(crate) const fn without_wait(&mut self) {
+        self.max_wait = Duration::ZERO;
+    }
+
     /// Starts the shutdown of the connection.
     pub(crate) fn begin(&mut self) {
         self.drain_at = earliest(self.drain_at, Some(Instant::now()));

@@ -1,11 +1,15 @@
 //! [`ServerState`]: services, limits and shutdown state, which the connections of a server share.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use super::{call::MessageOptions, shutdown::MaxAge};
 use crate::transport::grpc::config::KeepAlive;
 use crate::{
     admission::{Admission, ClientGroup, FairSemaphore, Open, PendingConnections},
+    link::Services,
     observe::LogLimiter,
     server::Router,
     transport::grpc::config::GrpcConfig,
@@ -27,6 +31,8 @@ pub(crate) struct ServerState {
     /// Limits the concurrent handshakes.
     pub(crate) handshakes: Arc<FairSemaphore>,
     pub(crate) admission: Admission,
+    /// The services in the hello of a link.
+    pub(super) services: OnceLock<Services>,
     /// Limits the log messages about refused connections.
     pub(crate) refused_connections: LogLimiter,
 
@@ -45,6 +51,7 @@ impl ServerState {
         Self {
             router,
             admission,
+            services: OnceLock::new(),
             options,
             config,
             #[cfg(feature = "grpc-web")]
