@@ -24,6 +24,11 @@ pub trait Link: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     const MAX_CALLS_SETTING: &str = "Limits::max_calls";
 
+    /// Whether all streams share one reliable stream of bytes, and its owner watches the peer. Nothing that was written is then lost, and
+    /// a drain keeps the promises of gRPC: it waits for slow readers, and serves the calls that cross its announcement.
+    #[doc(hidden)]
+    const IS_BYTE_STREAM: bool = false;
+
     /// Opens a bidirectional stream. Waits while the peer's limit on streams is reached.
     fn open_bi(&self) -> impl Future<Output = Result<(Self::Send, Self::Recv), Broken>> + Send;
 
@@ -187,6 +192,12 @@ pub trait SendHalf: Send + 'static {
     /// Resets the stream. Data that was not delivered is lost.
     fn reset(&mut self, code: StreamCode);
 
+    /// Resets a stream whose peer has left too much unread.
+    #[doc(hidden)]
+    fn reset_unread(&mut self) {
+        self.reset(StreamCode::Cancelled);
+    }
+
     /// Resolves when the peer has acknowledged all data, has stopped the stream, or the connection is lost.
     fn stopped(&mut self) -> impl Future<Output = ()> + Send + 'static;
 }
@@ -249,6 +260,9 @@ pub enum StreamCode {
     /// The peer violated the protocol or one of its limits.
     Protocol = 2,
 }
+
+/// Code of a stream after [`SendHalf::reset_unread`], on a link that can tell it from a cancellation.
+pub(crate) const UNREAD_CODE: u64 = 3;
 
 /// Application error codes for closing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

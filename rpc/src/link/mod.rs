@@ -54,6 +54,8 @@ pub(crate) use drain::Drain;
 pub(crate) use drain::drain_begins;
 #[cfg(feature = "iroh")]
 pub(crate) use io::UNKNOWN_PEER_CODE;
+#[cfg(feature = "grpc")]
+pub(crate) use io::UNREAD_CODE;
 pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
 #[cfg(feature = "iroh")]
 pub(crate) use limits::DEFAULT_MAX_CALLS;

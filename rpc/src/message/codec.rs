@@ -80,6 +80,10 @@ pub trait Message: Sized + Send + 'static {
 /// Returns `INTERNAL` if the value cannot be represented.
 pub(super) fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut BytesMut) -> Result<()> {
     forget_refused();
+    if size_of::<T>() > 0 && out.capacity() == 0 {
+        // A small message would otherwise grow its buffer three times.
+        out.reserve(64);
+    }
     let written = match codec {
         Codec::Protobuf => {
             value.put_fields(&mut Output::new(out));

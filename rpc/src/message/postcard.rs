@@ -115,8 +115,7 @@ impl<'de> Reader<'de> {
     #[inline]
     fn str(&mut self) -> Result<&'de str> {
         let len = self.len()?;
-        let text = std::str::from_utf8(self.take(len)?)
-            .map_err(|_| DecodeError::malformed("the string is not UTF-8"))?;
+        let text = crate::proto::utf8(self.take(len)?)?;
         self.budget.charge(text.len())?;
         Ok(text)
     }

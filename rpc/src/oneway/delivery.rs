@@ -181,10 +181,10 @@ impl Delivery {
 
     pub(super) async fn until_queued(&self) -> Handle {
         loop {
-            self.on_queued.notified().await;
             if let Some(runtime) = lock(&self.runtime).take() {
                 return runtime;
             }
+            self.on_queued.notified().await;
         }
     }
 

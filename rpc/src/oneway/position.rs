@@ -9,8 +9,6 @@ use std::{
     task::Poll,
 };
 
-use futures_util::{FutureExt as _, future::select};
-
 use super::{account::SharedQueue, queue::Obstacle, sequencer::STALLED_AFTER};
 use crate::{
     call::{Request, Response},
@@ -84,13 +82,15 @@ impl Turn {
         call: impl FnOnce(Request) -> F,
     ) -> Result<Response> {
         if let Some(obstacle) = self.obstacle_other_than(None).await {
-            // A connection that has ended refuses the call. The call must learn that now, so that it can follow the earlier ones.
-            let ended = self
-                .route
-                .until(|| self.route.refuses_calls().then_some(Ok(())));
-            let either = select(Box::pin(ended), Box::pin(self.wait(obstacle)))
-                .map(|either| either.factor_first().0);
-            request.attempt.reroute.clone().wait(either).await?;
+            let either = async {
+                tokio::select! {
+                    biased;
+                    waited = self.wait(obstacle) => waited,
+                    // A connection that has ended refuses the call. The call must learn that now, so that it can follow the earlier ones.
+                    () = self.route.until(|| self.route.refuses_calls().then_some(())) => Ok(()),
+                }
+            };
+            Box::pin(request.attempt.reroute.clone().wait(either)).await?;
         }
         let response = call(request).await?;
         let Position {

@@ -54,7 +54,7 @@ impl<C: PartialEq> Queue<C> {
 
     /// Records the connection of an attempt, or with `None` that the call has none.
     pub(crate) fn place(&mut self, number: u64, connection: Option<C>) {
-        let before = self.calls.remove(&number);
+        let before = self.calls.get(&number);
         let is_repeated = before.is_some_and(|call| call.connection.is_some() || call.is_repeated);
         self.calls.insert(
             number,

@@ -60,7 +60,7 @@ impl Presence {
     }
 
     /// Returns whether the peer may learn which services exist. A slow rule must not delay the connection, and counts as a refusal.
-    #[cfg(feature = "iroh")]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) async fn may_learn_services(&mut self) -> bool {
         let Some(rule) = &self.rights.rule else {
             return true;

@@ -54,7 +54,8 @@ pub(crate) use simulated::{Handle, JoinSet, spawn};
 pub(crate) use state_file::StateFile;
 pub(crate) use sync::{lock, until};
 pub(crate) use workers::{
-    has_workers, requeue, wake_last, wake_worker, waking_workers, yield_to_sockets,
+    has_workers, requeue, wake_last, wake_worker, waking_workers, waking_workers_until,
+    yield_to_sockets,
 };
 
 /// Whether all packets go through the WebSockets of a browser.

@@ -38,10 +38,18 @@ pub(crate) async fn wake_worker() {
 /// Acts like [`wake_worker`] each time that a call continues, because its handler may compute after any `await`.
 ///
 /// A timer or a socket wakes the call on the very worker that has watched all timers and sockets until then.
-pub(crate) fn waking_workers<F: Future + Unpin>(mut call: F) -> impl Future<Output = F::Output> {
+pub(crate) fn waking_workers<F: Future + Unpin>(call: F) -> impl Future<Output = F::Output> {
+    waking_workers_until(call, || false)
+}
+
+/// Same as [`waking_workers`], until the handler of the call has ended.
+pub(crate) fn waking_workers_until<F: Future + Unpin>(
+    mut call: F,
+    has_ended: impl Fn() -> bool,
+) -> impl Future<Output = F::Output> {
     let mut has_waited = false;
     poll_fn(move |cx| {
-        if mem::take(&mut has_waited) && has_workers() {
+        if mem::take(&mut has_waited) && has_workers() && !has_ended() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

@@ -7,6 +7,12 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use super::{Budget, DecodeError};
 
+/// Returns the text of a string, in any codec.
+#[inline]
+pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
+    simdutf8::basic::from_utf8(bytes).map_err(|_| DecodeError::malformed("the string is not UTF-8"))
+}
+
 /// The unread part of a message, and its remaining budget.
 #[derive(Debug)]
 pub struct Input<'a> {
@@ -123,8 +129,7 @@ impl<'a> Input<'a> {
     /// Reads a string.
     #[inline]
     pub(super) fn str(&mut self) -> Result<&'a str, DecodeError> {
-        std::str::from_utf8(self.slice()?)
-            .map_err(|_| DecodeError::malformed("the string is not UTF-8"))
+        utf8(self.slice()?)
     }
 
     /// Reads a length-delimited value like [`slice`](Self::slice), and returns it as a part of the message's buffer, without a copy.

@@ -36,6 +36,7 @@ pub(crate) use budget::{Budget, MAX_DEPTH};
 pub(crate) use budget::{MemoryLimit, set_reserve, table_bytes, take_excess, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
+pub(crate) use decode::utf8;
 pub(crate) use embedded::Cbor;
 #[cfg(feature = "json")]
 pub use embedded::Json;

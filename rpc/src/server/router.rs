@@ -415,7 +415,7 @@ impl Router {
     }
 
     /// Returns the services that a hello may offer in postcard. The schema of a server behind a channel can differ, or change.
-    #[cfg(feature = "iroh")]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn local_services(&self) -> impl Iterator<Item = &'static ServiceDescriptor> + '_ {
         let entries = self.services.table.by_name.values();
         entries

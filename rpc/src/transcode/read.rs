@@ -174,7 +174,11 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, Item<'_>> {
 impl Reader<'_, Item<'_>> {
     #[inline]
     fn scalar<'de, D: Deserializer<'de>>(&mut self, json: D) -> Result<bool, D::Error> {
-        let (raw, kind) = (<&RawValue>::deserialize(json)?, &self.of.field.kind);
+        let kind = &self.of.field.kind;
+        if matches!(kind, Kind::String) {
+            return json.deserialize_str(Text(self.out)).map(|()| true);
+        }
+        let raw = <&RawValue>::deserialize(json)?;
         let string = raw
             .get()
             .strip_prefix('"')
@@ -199,6 +203,23 @@ impl Reader<'_, Item<'_>> {
             }
             (None, _) => Err(Error::custom(format!("invalid value {raw}"))),
         }
+    }
+}
+
+/// Appends a string, which is then scanned only once.
+struct Text<'a>(&'a mut Vec<u8>);
+
+impl Visitor<'_> for Text<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    #[inline]
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        self.0.extend_from_slice(text.as_bytes());
+        Ok(())
     }
 }
 

@@ -114,7 +114,7 @@ impl Transcoder {
             ignores_unknown: self.ignores_unknown,
             expands_cbor: self.expands_cbor,
         };
-        let text = str::from_utf8(json).map_err(|error| {
+        let text = simdutf8::compat::from_utf8(json).map_err(|error| {
             Status::invalid_argument(format!("the message is not valid JSON: {error}"))
         })?;
         let (mut reader, mut encoded) = (
@@ -147,6 +147,12 @@ impl Transcoder {
     /// # Errors
     /// Returns `INTERNAL` if the message is malformed, or contains an `Any` of a type that the descriptors lack.
     pub fn to_json(&self, message: Bytes) -> Result<String> {
+        let json = self.to_json_bytes(&message)?;
+        Ok(String::from_utf8(json).expect("serde_json writes UTF-8"))
+    }
+
+    /// Same as [`to_json`](Self::to_json), without another check of the text.
+    pub(crate) fn to_json_bytes(&self, message: &[u8]) -> Result<Vec<u8>> {
         let writer = Writer {
             plans: &self.plans,
             emits_defaults: self.emits_defaults,
@@ -154,7 +160,7 @@ impl Transcoder {
             limit_bytes: self.max_decoded_bytes.unwrap_or(0).max(MIN_WRITING_BYTES),
             is_exceeded: Cell::new(false),
         };
-        writer.write(&message, self.is_pretty).map_err(|error| {
+        writer.write(message, self.is_pretty).map_err(|error| {
             if writer.is_exceeded.get() {
                 return exceeded(writer.limit_bytes);
             }

@@ -23,6 +23,7 @@ use super::{
     plan::{Field, Form, Plan, Plans},
 };
 use crate::proto::MAX_DEPTH;
+use crate::proto::utf8;
 
 /// The settings of one conversion.
 pub(super) struct Writer<'a> {
@@ -35,7 +36,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub(super) fn write(&self, message: &[u8], is_pretty: bool) -> serde_json::Result<String> {
+    pub(super) fn write(&self, message: &[u8], is_pretty: bool) -> serde_json::Result<Vec<u8>> {
         let whole = Span {
             field: 0,
             wire: WireType::LengthDelimited,
@@ -54,7 +55,7 @@ impl Writer<'_> {
         } else {
             serde_json::to_writer(&mut out, &json)?;
         }
-        String::from_utf8(out.0).map_err(Error::custom)
+        Ok(out.0)
     }
 
     #[cold]
@@ -464,7 +465,7 @@ impl<'a> Scalar<'a> {
             Kind::Enum(values) => values
                 .get_value(bits as i32)
                 .map_or_else(|| Self::Number((bits as i32).into()), Self::Named),
-            Kind::String => Self::Text(str::from_utf8(std::mem::take(rest)).map_err(E::custom)?),
+            Kind::String => Self::Text(utf8(std::mem::take(rest)).map_err(E::custom)?),
             Kind::Bytes | Kind::Message(_) => Self::Bytes(std::mem::take(rest)),
         })
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use blixard_rpc::{
-    Code, ConnectClient as _, Context, Result, Router, Streaming, iroh_service, serve,
+    CallOptions, Code, ConnectClient as _, Context, Result, Router, Streaming, iroh_service, serve,
     setup::{Serve, Serving},
     transport::grpc::{GrpcConfig, GrpcConnector, GrpcServer},
 };
@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{fails, soon};
+use crate::{fails, socket, soon};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -29,6 +29,8 @@ trait Store {
     async fn agent(&self, cx: &Context) -> Result<String>;
     /// Waits, and returns so many bytes.
     async fn fill(&self, bytes: u32, after: Duration) -> Result<Bytes>;
+    /// The same as a stream with one item.
+    async fn download(&self, bytes: u32, after: Duration) -> Result<Streaming<Bytes>>;
     async fn hold(&self, items: Streaming<Bytes>) -> Result<()>;
 }
 
@@ -48,6 +50,10 @@ impl Store for Handler {
         self.begun.fetch_add(1, SeqCst);
         sleep(after).await;
         Ok(vec![7; bytes as usize].into())
+    }
+
+    async fn download(&self, bytes: u32, after: Duration) -> Result<Streaming<Bytes>> {
+        Ok(Streaming::from_iter([self.fill(bytes, after).await?]))
     }
 
     async fn hold(&self, _items: Streaming<Bytes>) -> Result<()> {
@@ -119,7 +125,7 @@ async fn calls_share_a_stream_unless_a_setting_needs_grpc() {
 
     let few_calls = |router| {
         let mut config = GrpcConfig::default();
-        config.max_calls_per_connection = 191;
+        config.max_calls_per_connection = 255;
         GrpcServer::with_config(router, config)
     };
     for settings in [without_link, few_calls] {
@@ -202,13 +208,8 @@ async fn carry((one, other): &mut (DuplexStream, DuplexStream), time: Duration) 
 
 #[tokio::test(start_paused = true)]
 async fn any_number_of_streams_may_be_cancelled_before_the_server_sees_them() {
-    let ((near, to_client), (to_server, far)) = (duplex(16 << 20), duplex(16 << 20));
-    let (handler, mut line) = (Handler::default(), (to_client, to_server));
-    server(&handler).stream(far).spawn().await.unwrap();
-    let connecting = StoreClient::connect("store").stream(near);
-    let client = tokio::join!(connecting, carry(&mut line, SECOND))
-        .0
-        .unwrap();
+    let handler = Handler::default();
+    let (client, _server, mut line) = on_line(server(&handler), 16 << 20).await;
     let upload = || client.hold(Streaming::from_iter([Bytes::from("an item")]));
     for _ in 0..10 {
         let calls = join_all((0..1000).map(|_| timeout(SECOND, upload()))).await;
@@ -221,4 +222,123 @@ async fn any_number_of_streams_may_be_cancelled_before_the_server_sees_them() {
         2,
         "the handlers were cancelled"
     );
+}
+
+/// Returns a client, its server, and the line between them, which carries only what [`carry`] lets through.
+async fn on_line(
+    server: Serve,
+    line_bytes: usize,
+) -> (StoreClient, Serving, (DuplexStream, DuplexStream)) {
+    let ((near, to_client), (to_server, far)) = (duplex(16 << 20), duplex(line_bytes));
+    let (server, mut line) = (
+        server.stream(far).spawn().await.unwrap(),
+        (to_client, to_server),
+    );
+    let connecting = StoreClient::connect("store").stream(near);
+    let (client, ()) = tokio::join!(connecting, carry(&mut line, SECOND));
+    (client.unwrap(), server, line)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_waits_for_a_stalled_line_and_denies_no_call_that_has_run() {
+    for bytes in [100, 15_000, 70_000, 900_000] {
+        let (client, server, mut line) =
+            on_line(server(&Handler::default()).grace(60 * SECOND), 1024).await;
+        // A large response adds spare streams.
+        tokio::join!(
+            client.fill(70_000, Duration::ZERO),
+            carry(&mut line, SECOND)
+        )
+        .0
+        .unwrap();
+        // The first response fills the line, and the second is given up at its deadline before its head has left.
+        let hurried = client.with(CallOptions::new().deadline(3 * SECOND));
+        let calls = async {
+            let others = try_join_all((0..5).map(|_| client.fill(bytes, 5 * SECOND)));
+            tokio::join!(
+                client.fill(60_000, SECOND),
+                hurried.fill(70_000, 2 * SECOND),
+                others
+            )
+        };
+        let stall = async {
+            carry(&mut line, SECOND / 2).await;
+            let resume = async {
+                sleep(20 * SECOND).await;
+                let _ = copy_bidirectional(&mut line.0, &mut line.1).await;
+            };
+            tokio::join!(server.shutdown(), resume);
+        };
+        let ((first, late, others), ()) = soon(async { tokio::join!(calls, stall) }).await;
+        assert_eq!(first.unwrap().len(), 60_000);
+        fails(late, Code::DeadlineExceeded, "");
+        assert!(
+            others
+                .unwrap()
+                .iter()
+                .all(|data| data.len() == bytes as usize)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_crosses_the_announcement_of_a_drain_is_served() {
+    let (client, server, mut line) = on_line(server(&Handler::default()), 4096).await;
+    let delayed = async {
+        sleep(SECOND / 4).await;
+        let _ = copy_bidirectional(&mut line.0, &mut line.1).await;
+    };
+    let (response, ..) = tokio::join!(client.fill(1, SECOND), server.shutdown(), delayed);
+    assert_eq!(response.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn responses_that_cannot_leave_count_as_unread() {
+    const LIMIT_BYTES: usize = 2 << 20;
+    const BYTES: u32 = 70_000;
+    let limited = |router| GrpcServer::new(router).max_unread_bytes(LIMIT_BYTES);
+    let (client, _server, mut line) =
+        on_line(server(&Handler::default()).grpc_server(limited), 4096).await;
+    let calls = join_all(
+        (0..200)
+            .map(|_| client.download(BYTES, SECOND))
+            .map(async |call| call.await?.collect().await),
+    );
+    let stall = async {
+        carry(&mut line, SECOND / 2).await;
+        sleep(10 * SECOND).await;
+        carry(&mut line, 10 * SECOND).await;
+    };
+    let (results, ()) = tokio::join!(calls, stall);
+    let (kept, discarded): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+    // A connection may have one further MiB.
+    assert!(
+        (1..=(LIMIT_BYTES + (1 << 20)) / BYTES as usize + 1).contains(&kept.len()),
+        "{}",
+        kept.len()
+    );
+    for result in discarded {
+        fails(result, Code::ResourceExhausted, "max_unread_bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_client_waits_for_a_restart_without_a_grace_period() {
+    let (_folder, path) = socket();
+    let start = || {
+        server(&Handler::default())
+            .grace(Duration::ZERO)
+            .local(&path)
+            .spawn()
+    };
+    let first = start().await.unwrap();
+    let client = StoreClient::connect(first.ticket()).await.unwrap();
+    first.shutdown().await;
+    sleep(SECOND / 10).await;
+    let restart = async {
+        sleep(SECOND / 4).await;
+        start().await.unwrap()
+    };
+    let (response, _second) = tokio::join!(client.fill(1, Duration::ZERO), restart);
+    assert_eq!(response.unwrap().len(), 1);
 }

@@ -71,7 +71,12 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     match pump.run().await {
         LaneEnd::Finished => {
             pump.send.finish();
-            if timeout(ACK_TIMEOUT, pump.send.stopped()).await.is_err() {
+            let limit = if L::IS_BYTE_STREAM {
+                Duration::MAX
+            } else {
+                ACK_TIMEOUT
+            };
+            if timeout(limit, pump.send.stopped()).await.is_err() {
                 state.on_lost_responses();
             }
         }

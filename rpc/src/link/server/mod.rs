@@ -11,5 +11,5 @@ mod uploads;
 pub use calls::Limits;
 pub(crate) use calls::ServedPeer;
 pub use serve::serve;
-#[cfg(feature = "iroh")]
+#[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use {serve::serve_in, state::Direction};

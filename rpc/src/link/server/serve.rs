@@ -1,6 +1,15 @@
 //! Serves a connection: accepts its streams, detects a silent client, and drains the connection on shutdown.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::Poll,
+    time::Duration,
+};
 
 use bytes::Bytes;
 
@@ -24,7 +33,7 @@ use crate::{
         stream::{FrameReader, ReadError},
         ticket::FirstStream,
     },
-    platform::{Instant, JoinSet, sleep, sleep_until, waking_workers},
+    platform::{Instant, JoinSet, sleep, sleep_until, waking_workers_until},
     status::OneLine,
     wire::{FrameType, Header, WireError},
 };
@@ -101,9 +110,15 @@ async fn shut_down<L: Link, D: Dispatch>(
     until: Instant,
     mut handle: Drain,
 ) {
-    state.begin_drain();
+    if L::IS_BYTE_STREAM {
+        state.announce_drain();
+    } else {
+        state.begin_drain();
+    }
+    let crossed = Instant::now() + CROSSING_TIME;
     let (code, reason) = loop {
         select! {
+            () = sleep_until(crossed), if !state.is_draining() => state.begin_drain(),
             // New calls are still accepted as streams, and refused with a status.
             Ok((send, recv)) = state.link.accept_bi() => {
                 streams.spawn(serve_stream(Arc::clone(state), send, recv, Bytes::new()));
@@ -147,6 +162,9 @@ async fn shut_down<L: Link, D: Dispatch>(
     }
     state.link.close(code, reason);
 }
+
+/// Time after the announcement of a drain in which a link on a byte stream still takes calls. A client cannot send a long upload again.
+const CROSSING_TIME: Duration = Duration::from_millis(250);
 
 /// Time in which a subscriber must answer after its stream was cut.
 const STRAGGLER_TIME: Duration = Duration::from_millis(500);
@@ -267,8 +285,9 @@ async fn serve_stream<L: Link, D: Dispatch>(
             FrameType::Request => {
                 state.on_first_frame(None);
                 // Boxed, because the future of a lane exists for as long as the connection and would otherwise have the size of both.
-                let call = stream::serve(state, send, reader, header, payload);
-                return waking_workers(Box::pin(call)).await;
+                let has_answered = AtomicBool::new(false);
+                let call = stream::serve(state, send, reader, (header, payload), &has_answered);
+                return waking_workers_until(Box::pin(call), || has_answered.load(Relaxed)).await;
             }
             FrameType::Ping => {
                 let hello = Hello::decode(&payload);

@@ -72,6 +72,7 @@ pub(super) struct State<L: Link, D> {
     direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
     lanes: Mutex<Vec<Weak<Outbox>>>,
+    has_announced_drain: AtomicBool,
     is_draining: AtomicBool,
     is_drained: AtomicBool,
     /// Whether a lane ended before the client had acknowledged all responses.
@@ -104,6 +105,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             uploads: Uploads::new(),
             unread: Unread::default(),
             sequencers: Default::default(),
+            has_announced_drain: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             is_drained: AtomicBool::new(false),
             has_lost_responses: AtomicBool::new(false),
@@ -266,7 +268,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         Hello {
             version: u32::from(wire::VERSION),
             max_calls: self.limits.max_calls,
-            draining: self.is_draining(),
+            draining: self.has_announced_drain.load(Ordering::Acquire),
             ..Hello::default()
         }
     }
@@ -356,6 +358,11 @@ impl<L: Link, D: Dispatch> State<L, D> {
     /// Refuses new calls and announces the shutdown to the client on all lanes.
     pub(super) fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Release);
+        self.announce_drain();
+    }
+
+    pub(super) fn announce_drain(&self) {
+        self.has_announced_drain.store(true, Ordering::Release);
         let hello = self.hello_without_services();
         for outbox in self.lanes() {
             outbox.put(Wake::Now, |out| put_pong(out, HELLO_ID, Some(&hello)));
@@ -363,7 +370,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         }
     }
 
-    fn is_draining(&self) -> bool {
+    pub(super) fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Acquire)
     }
 

@@ -1,6 +1,13 @@
 //! Serves a call on its own stream, and writes responses to streams.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
@@ -22,13 +29,13 @@ use crate::{
     wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
 };
 
-/// Serves the call whose Request frame was read from the stream.
+/// Serves the call whose Request frame was read from the stream. `has_answered` is set when only the acknowledgement is missing.
 pub(super) async fn serve<L: Link, D: Dispatch>(
     state: Arc<State<L, D>>,
     mut send: L::Send,
     mut reader: FrameReader<L::Recv>,
-    header: Header,
-    head: Bytes,
+    (header, head): (Header, Bytes),
+    has_answered: &AtomicBool,
 ) {
     let Some(codec) = header.codec else {
         return;
@@ -124,6 +131,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let sent = async {
         select! {
             is_written = response => if is_written {
+                has_answered.store(true, Relaxed);
                 stopped.await;
             },
             () = &mut stopped => {}

@@ -19,7 +19,7 @@ use crate::call::{Amount, Part};
 use crate::size_limits::{MAX_MESSAGE_BYTES, METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
     call::{Batch, BodyStream, Codec},
-    link::io::{Broken, RecvHalf, StreamCode},
+    link::io::{Broken, RecvHalf, StreamCode, UNREAD_CODE},
     metadata::Metadata,
     status::{Result, Status},
     wire::{self, FrameType, Header, ResponseHead, StatusHead, WireError},
@@ -250,6 +250,9 @@ pub(crate) fn wire_status(side: Side, error: &WireError) -> Status {
 pub(crate) fn broken_status(side: Side, broken: &Broken) -> Status {
     match (side, broken) {
         (Side::Server, Broken::Stream(_)) => Status::cancelled("the client cancelled the call"),
+        (Side::Client, Broken::Stream(UNREAD_CODE)) => Status::resource_exhausted(
+            "the server discarded the response, because too much data was unread (`GrpcServer::max_unread_bytes`)",
+        ),
         (Side::Client, Broken::Stream(code)) => Status::unavailable(format!(
             "the server ended the call's stream with code {code}{}",
             cause_of(*code)
@@ -264,7 +267,7 @@ const fn cause_of(code: u64) -> &'static str {
     if code == StreamCode::Protocol as u64 {
         ": its first frame was malformed, or did not arrive in time (`Limits::first_frame`)"
     } else if code == StreamCode::Cancelled as u64 {
-        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`)"
+        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`)"
     } else {
         ""
     }

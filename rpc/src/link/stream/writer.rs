@@ -359,7 +359,10 @@ impl<S: SendHalf> CallWriter<S> {
 impl<S: SendHalf> Drop for CallWriter<S> {
     fn drop(&mut self) {
         self.budget.sub(self.counted_bytes);
-        self.reset(StreamCode::Cancelled);
+        match self.exceeded {
+            Some(_) if !self.finished => self.half.reset_unread(),
+            _ => self.reset(StreamCode::Cancelled),
+        }
     }
 }
 

@@ -23,13 +23,13 @@ use super::{
         RAW_MARKER, SOME, TAG, TEXT, TRUE, UNDEFINED, UNSIGNED,
     },
     json,
-    scan::{Item, Left, MAX_LEVELS, Result, Scanner, utf8},
+    scan::{Item, Left, MAX_LEVELS, Result, Scanner},
     view::{
         BIG_INTEGERS, BYTE_STRINGS, Extras, MARKERS, SCALAR_KEYS, SOMES, SPELLED_KEYS, View,
         WHOLE_FLOATS,
     },
 };
-use crate::proto::DecodeError;
+use crate::proto::{DecodeError, utf8};
 
 type Name = &'static str;
 
@@ -425,7 +425,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: Name,
-        _: &'static [Name],
+        variants: &'static [Name],
         visitor: V,
     ) -> Result<V::Value> {
         let first = self.peek()?;
@@ -433,7 +433,9 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             Cow::Borrowed(utf8(self.input.slice()?)?)
         } else if first & MAJOR == MAP {
             let left = self.open_map()?;
-            return self.parts(left, &[], |parts| {
+            let mut likely = variants.chunks(1).take(MAX_COMPARED_VARIANTS);
+            let names = likely.find(|name| after_name(self.input.rest, name[0]).is_some());
+            return self.parts(left, names.unwrap_or_default(), |parts| {
                 visitor.visit_enum(MapAccessDeserializer::new(parts))
             });
         } else if let Item::Text(name) = self.item_for(Expected::Text)? {
@@ -463,18 +465,29 @@ impl Parts<'_, '_> {
     #[inline]
     fn expected_name(&mut self) -> Option<Name> {
         let (name, names) = self.names.split_first()?;
-        let rest = match self.reader.input.rest {
-            [first, rest @ ..] if name.len() < 24 && *first == TEXT | name.len() as u8 => rest,
-            [first, len, rest @ ..] if *first == TEXT | 24 && usize::from(*len) == name.len() => {
-                rest
-            }
-            _ => return None,
-        };
-        self.reader.input.rest = rest.strip_prefix(name.as_bytes())?;
+        self.reader.input.rest = after_name(self.reader.input.rest, name)?;
         self.names = names;
         Some(name)
     }
 }
+
+/// Returns the rest of `bytes`, if they begin with this name.
+#[inline]
+fn after_name(bytes: &[u8], name: Name) -> Option<&[u8]> {
+    let rest = match bytes {
+        [first, rest @ ..] if name.len() < 24 && *first == TEXT | name.len() as u8 => rest,
+        [first, len, rest @ ..] if *first == TEXT | 24 && usize::from(*len) == name.len() => rest,
+        _ => return None,
+    };
+    let (sent, rest) = rest.split_at_checked(name.len())?;
+    // Names are too short to pay for a call of `memcmp`.
+    iter::zip(sent, name.as_bytes())
+        .all(|(sent, own)| sent == own)
+        .then_some(rest)
+}
+
+/// Number of variants whose names are tried before the UTF-8 of a name is checked.
+const MAX_COMPARED_VARIANTS: usize = 8;
 
 impl<'de> SeqAccess<'de> for Parts<'_, 'de> {
     type Error = DecodeError;

@@ -10,7 +10,7 @@ use super::{
         UNDEFINED, UNSIGNED, is_nullish,
     },
 };
-use crate::proto::DecodeError;
+use crate::proto::{DecodeError, utf8};
 
 pub(super) type Result<T> = std::result::Result<T, DecodeError>;
 
@@ -248,6 +248,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    #[inline]
     fn long_argument(&mut self, width: u8) -> Result<u64> {
         Ok(match width {
             24 => u8::from_be_bytes(self.fixed()?).into(),
@@ -304,11 +305,6 @@ pub(super) fn deeper(depth: u32) -> Result<u32> {
             "the value is nested more than {MAX_LEVELS} levels deep, the limit for one message: send a list of parts that refer to each other"
         )))
     })
-}
-
-#[inline]
-pub(super) fn utf8(bytes: &[u8]) -> Result<&str> {
-    str::from_utf8(bytes).map_err(|_| DecodeError::malformed("the string is not UTF-8"))
 }
 
 /// Converts a float of 16 bits: a sign, five bits of exponent and ten of fraction.

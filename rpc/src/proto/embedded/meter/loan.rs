@@ -130,7 +130,8 @@ impl Checkpoint {
 /// Calls `work` with the loan, if there is one.
 #[inline]
 pub(super) fn with<R>(work: impl FnOnce(&mut Loan) -> R) -> Option<R> {
-    LOAN.with_borrow_mut(|loan| loan.as_mut().map(work))
+    // Unlike `with_borrow_mut`, this is inlined.
+    LOAN.with(|loan| loan.borrow_mut().as_mut().map(work))
 }
 
 /// Makes a charge. If it fails, [`lend`] returns its error, whatever the type makes of the error that this function returns.

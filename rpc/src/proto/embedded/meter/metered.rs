@@ -37,6 +37,7 @@ pub(crate) fn watch_untyped<T>(read: impl FnOnce() -> T) -> (T, bool) {
     (value, IS_UNTYPED.replace(outer))
 }
 
+#[inline]
 fn charge<E: Error>(charge: impl FnOnce(&mut Loan) -> Result<(), DecodeError>) -> Result<(), E> {
     loan::charge(charge).map_err(E::custom)
 }
@@ -62,6 +63,7 @@ fn name_of<T>() -> &'static str {
 }
 
 /// Reads a value with parts, one level deeper. Its own size is charged as well, because the value may be in a `Box`.
+#[inline]
 fn nested<T, E: Error>(
     level: Level,
     is_collection: bool,
@@ -90,6 +92,7 @@ struct Metered<T>(T);
 
 macro_rules! deserialize {
     ($is_collection:literal: $($method:ident($($argument:ident: $type:ty),*))*) => {$(
+        #[inline]
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
             self.0.$method($($argument,)* Visit { visitor, is_collection: $is_collection }).map_err(Failure)
         }
@@ -99,6 +102,7 @@ macro_rules! deserialize {
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Metered<D> {
     type Error = Failure<D::Error>;
 
+    #[inline]
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
         IS_UNTYPED.set(true);
         let is_collection = false;
@@ -110,6 +114,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Metered<D> {
             .map_err(Failure)
     }
 
+    #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
         IS_UNTYPED.set(true);
         if is_buffer::<V::Value>() {
@@ -141,6 +146,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Metered<D> {
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
 
+    #[inline]
     fn is_human_readable(&self) -> bool {
         self.0.is_human_readable()
     }
@@ -149,6 +155,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Metered<D> {
 impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Metered<S> {
     type Value = S::Value;
 
+    #[inline]
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<S::Value, D::Error> {
         let read = || {
             self.0
@@ -166,6 +173,7 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Metered<A> {
     type Error = Failure<A::Error>;
     type Variant = Metered<A::Variant>;
 
+    #[inline]
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
@@ -178,10 +186,12 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Metered<A> {
 impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Metered<A> {
     type Error = Failure<A::Error>;
 
+    #[inline]
     fn unit_variant(self) -> Result<(), Self::Error> {
         self.0.unit_variant().map_err(Failure)
     }
 
+    #[inline]
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
@@ -200,9 +210,13 @@ struct Visit<V> {
 
 macro_rules! visit {
     ($($method:ident($type:ty $(, $is_borrowed:literal)?))*) => {$(
+        #[inline]
         fn $method<E: Error>(self, value: $type) -> Result<V::Value, E> {
-            // A buffer refers to a borrowed string. The charge is then for the copy in the value.
-            $(charge(|loan| loan.store_text(value.len(), !$is_borrowed && is_buffer::<V::Value>()))?;)?
+            // A buffer refers to a borrowed string. The charge is then for the copy in the value. A single byte, such as the key of a
+            // derived struct, has no copy.
+            $(if size_of::<V::Value>() != 1 {
+                charge(|loan| loan.store_text(value.len(), !$is_borrowed && is_buffer::<V::Value>()))?;
+            })?
             self.visitor.$method(value)
         }
     )*};
@@ -223,15 +237,18 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Visit<V> {
         visit_bytes(&[u8], false) visit_borrowed_bytes(&'de [u8], true) visit_byte_buf(Vec<u8>, false)
     }
 
+    #[inline]
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
         charge(|loan| loan.store(size_of::<V::Value>(), is_buffer::<V::Value>()))?;
         self.visitor.visit_none()
     }
 
+    #[inline]
     fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
         self.visitor.visit_unit()
     }
 
+    #[inline]
     fn visit_some<D: Deserializer<'de>>(self, input: D) -> Result<V::Value, D::Error> {
         nested(Level::Wrapper, false, || {
             self.visitor
@@ -240,6 +257,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Visit<V> {
         })
     }
 
+    #[inline]
     fn visit_newtype_struct<D: Deserializer<'de>>(self, input: D) -> Result<V::Value, D::Error> {
         nested(Level::Wrapper, false, || {
             self.visitor
@@ -248,6 +266,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Visit<V> {
         })
     }
 
+    #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, input: A) -> Result<V::Value, A::Error> {
         nested(Level::Container, false, || {
             self.visitor
@@ -256,6 +275,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Visit<V> {
         })
     }
 
+    #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, input: A) -> Result<V::Value, A::Error> {
         let parts = Parts::new(input, self.is_collection);
         nested(Level::Container, self.is_collection, || {
@@ -263,6 +283,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Visit<V> {
         })
     }
 
+    #[inline]
     fn visit_map<A: MapAccess<'de>>(self, input: A) -> Result<V::Value, A::Error> {
         let parts = Parts::new(input, self.is_collection);
         nested(Level::Container, self.is_collection, || {
@@ -281,6 +302,7 @@ struct Parts<A> {
 }
 
 impl<A> Parts<A> {
+    #[inline]
     fn new(input: A, is_collection: bool) -> Self {
         Self {
             input,
@@ -290,6 +312,7 @@ impl<A> Parts<A> {
     }
 
     /// Charges the growth of a list for one more element. A list begins with room for four, and doubles its room when it is full.
+    #[inline]
     fn grow<T, E: Error>(&mut self, is_buffer: bool) -> Result<(), E> {
         let Some(count) = self.count else {
             return Ok(());
@@ -307,6 +330,7 @@ impl<A> Parts<A> {
     }
 
     /// Charges the growth of a map for the key or the value of its last entry.
+    #[inline]
     fn charge_entry<T, E: Error>(&self) -> Result<(), E> {
         let Some(count) = self.count.filter(|_| self.is_map) else {
             return Ok(());
@@ -324,6 +348,7 @@ impl<A> Parts<A> {
 impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Parts<A> {
     type Error = Failure<A::Error>;
 
+    #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
@@ -343,6 +368,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Parts<A> {
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Parts<A> {
     type Error = Failure<A::Error>;
 
+    #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
@@ -362,6 +388,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Parts<A> {
         Ok(key)
     }
 
+    #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,

@@ -85,6 +85,10 @@ impl MessageOptions {
             .or(self.send)
     }
 
+    pub(crate) fn accepts_all(&self) -> bool {
+        self.accept == Encoding::ALL
+    }
+
     pub(crate) fn user_agent(&self) -> Option<HeaderValue> {
         self.user_agent.clone()
     }

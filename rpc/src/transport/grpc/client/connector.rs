@@ -417,8 +417,11 @@ impl GrpcConnector {
             tcp,
             addresses,
             is_replaceable: !peer.is_stream(),
-            // Only requests of gRPC have a path that could take a prefix.
-            link_name: (peer.is_local() && self.origin.prefix.is_none()).then(|| peer.to_string()),
+            // Only gRPC has a prefix of paths, and a list of accepted encodings.
+            link_name: (peer.is_local()
+                && self.origin.prefix.is_none()
+                && self.options.accepts_all())
+            .then(|| peer.to_string()),
         }
     }
 
@@ -487,7 +490,12 @@ impl Connect for GrpcConnector {
     }
 
     async fn closed(connection: &GrpcConnection) -> Status {
-        connection.lifecycle().unfit().await
+        // This is the status of later calls. A link reports that of the calls in flight.
+        let status = connection.lifecycle().unfit().await;
+        match connection.lifecycle().end() {
+            Some(_) => status.with_not_accepted(),
+            None => status,
+        }
     }
 
     fn max_calls(connection: &GrpcConnection) -> usize {

@@ -144,6 +144,8 @@ impl Side for Client {
             match link.used_spare().await {
                 // The server has given up the response before its head had left.
                 Err(Broken::Stream(_)) => {}
+                // A later spare may have its response, although the link has ended.
+                Err(_) if !lock(&link.side.spares).is_empty() => {}
                 used => return used,
             }
         }

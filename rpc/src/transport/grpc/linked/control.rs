@@ -4,30 +4,28 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Mutex, Once, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
 };
 
-use bytes::{Buf, Bytes};
+use bytes::Buf as _;
 use h2::SendStream;
 use http_body::Body as _;
 use tokio::sync::Notify;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
+use super::unsent::{Data, guarded};
 use crate::{
     link::{Broken, CloseCode},
     platform::lock,
     transport::grpc::http2::{ReceiveBuffer, RecvBody},
 };
 
-/// The type in which `h2` takes the data of one side.
-pub(crate) trait Data: Buf + From<Bytes> + Send + Sync + 'static {}
-
-impl<B: Buf + From<Bytes> + Send + Sync + 'static> Data for B {}
-
 pub(super) struct Control<B> {
     pub(super) receive_buffer: Arc<ReceiveBuffer>,
+    /// The sum over all other streams.
+    pub(super) unsent_bytes: Arc<AtomicUsize>,
     send: Mutex<SendStream<B>>,
     /// The stream, and what has arrived of its message.
     received: Mutex<(RecvBody, Vec<u8>)>,
@@ -59,6 +57,7 @@ impl<B: Data> Control<B> {
     ) -> Arc<Self> {
         let this = Arc::new(Self {
             receive_buffer: Arc::clone(receive_buffer),
+            unsent_bytes: Arc::default(),
             send: Mutex::new(send),
             received: Mutex::new((recv, Vec::new())),
             end: OnceLock::new(),
@@ -119,27 +118,10 @@ impl<B: Data> Control<B> {
         let _ = self.end.set(Broken::Lost(reason.to_owned()));
         // The task of the connection must find the change when the message wakes it.
         self.changed.wake_by_ref();
-        let message = || watched(encode(code, reason), &self.sent);
+        let message = || guarded(encode(code, reason).into(), self.sent.clone().drop_guard());
         self.closes
             .call_once(|| _ = lock(&self.send).send_data(message(), true));
     }
-}
-
-/// Returns data that cancels `sent` when `h2` has written or discarded it.
-pub(super) fn watched<B: Data>(data: Vec<u8>, sent: &CancellationToken) -> B {
-    struct Watched {
-        data: Vec<u8>,
-        _sent: DropGuard,
-    }
-
-    impl AsRef<[u8]> for Watched {
-        fn as_ref(&self) -> &[u8] {
-            &self.data
-        }
-    }
-
-    let _sent = sent.clone().drop_guard();
-    Bytes::from_owner(Watched { data, _sent }).into()
 }
 
 fn encode(code: CloseCode, reason: &str) -> Vec<u8> {

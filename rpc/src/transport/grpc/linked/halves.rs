@@ -18,13 +18,16 @@ use http_body::Body as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::control::{Control, Data, watched};
+use super::{
+    control::Control,
+    unsent::{Data, Unsent, guarded},
+};
 use crate::{
     dispatch::BoxFuture,
-    link::{Broken, RecvHalf, SendHalf, StreamCode},
+    link::{Broken, CloseCode, RecvHalf, SendHalf, StreamCode, UNREAD_CODE},
     platform::{Handle, lock},
     transport::grpc::{
-        config::{SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
+        config::SEND_BUFFER_BYTES,
         http2::{Head, ReceivedBody as _, RecvBody},
     },
 };
@@ -52,10 +55,16 @@ impl<B: Data> Stream<B> {
     /// Returns why the stream has failed.
     fn broken(&self, error: Option<&h2::Error>) -> Broken {
         let code = match error.and_then(h2::Error::reason) {
-            Some(Reason::PROTOCOL_ERROR) => StreamCode::Protocol,
-            _ => StreamCode::Cancelled,
+            Some(Reason::PROTOCOL_ERROR) => StreamCode::Protocol as u64,
+            Some(Reason::ENHANCE_YOUR_CALM) => UNREAD_CODE,
+            _ => StreamCode::Cancelled as u64,
         };
-        self.control.end().unwrap_or(Broken::Stream(code as u64))
+        // A drain vouches only for the calls that the server has not ended itself.
+        let is_reset = error.is_some_and(h2::Error::is_reset);
+        let is_drain = |end: &Broken| matches!(end, Broken::Closed(code, _) if *code == CloseCode::Drained as u64);
+        let end = self.control.end();
+        end.filter(|end| !(is_reset && is_drain(end)))
+            .unwrap_or(Broken::Stream(code))
     }
 }
 
@@ -83,7 +92,9 @@ pub(super) fn halves<B: Data>(
     });
     let sending = Sending {
         stream: Arc::clone(&stream),
-        unreserved_bytes: UNRESERVED_BYTES,
+        unsent: Unsent::on(&control.unsent_bytes),
+        is_passed: false,
+        has_written: false,
         has_ended: false,
     };
     (sending, Receiving { stream, input })
@@ -91,54 +102,58 @@ pub(super) fn halves<B: Data>(
 
 pub(crate) struct Sending<B: Data> {
     stream: Arc<Stream<B>>,
-    unreserved_bytes: usize,
+    unsent: Arc<Unsent>,
+    /// Whether `h2` has the chunks of the current write.
+    is_passed: bool,
+    has_written: bool,
     pub(super) has_ended: bool,
 }
 
-/// Bytes at the start of a stream that need not wait for room, because its first window has room for them.
-const UNRESERVED_BYTES: usize = STREAM_WINDOW_BYTES as usize / 2;
+/// Unsent bytes of a stream at which a write is always complete. The limit on calls bounds their sum.
+const UNWATCHED_BYTES: usize = 16 * 1024;
+
+/// The same for the first write, which can then leave together with the end. Later writes have [`SEND_BUFFER_BYTES`].
+const FIRST_WRITE_BYTES: usize = 256 * 1024;
+
+/// Unsent bytes of a connection above which all its streams have only [`UNWATCHED_BYTES`].
+const CROWDED_BYTES: usize = 1024 * 1024;
 
 impl<B: Data> Sending<B> {
-    /// Passes data to `h2`, which takes any amount. The last chunk always waits for room, so that the writer notices a peer that does not read.
-    fn poll_pass(
-        &mut self,
-        cx: &mut Context<'_>,
-        chunks: &mut &mut [Bytes],
-    ) -> Poll<Result<(), Option<h2::Error>>> {
-        let (bytes, mut count) = (chunks.iter().map(Bytes::len).sum(), chunks.len());
+    fn pass(&self, chunks: &[Bytes]) -> Result<(), h2::Error> {
+        let Some((last, earlier)) = chunks.split_last() else {
+            return Ok(());
+        };
         let mut send = lock(&self.stream.send);
-        let is_full = self.stream.control.receive_buffer.traffic().is_full();
-        if bytes > self.unreserved_bytes || is_full {
-            send.reserve_capacity(SEND_BUFFER_BYTES.min(bytes).max(1));
-            while send.capacity() == 0 {
-                ready!(send.poll_capacity(cx)).ok_or(None)??;
-            }
-            let room_bytes = send.capacity();
-            if bytes > room_bytes {
-                count -= 1;
-                if let [last] = chunks {
-                    send.send_data(last.split_to(room_bytes).into(), false)?;
-                }
-            }
+        for chunk in earlier {
+            send.send_data(chunk.clone().into(), false)?;
         }
-        self.unreserved_bytes = self.unreserved_bytes.saturating_sub(bytes);
-        let (passed, rest) = mem::take(chunks).split_at_mut(count);
-        *chunks = rest;
-        for chunk in passed.iter_mut().filter(|chunk| !chunk.is_empty()) {
-            send.send_data(mem::take(chunk).into(), false)?;
-        }
-        Poll::Ready(Ok(()))
+        let counted = self.unsent.count(chunks.iter().map(Bytes::len).sum());
+        send.send_data(guarded(last.clone(), counted), false)
     }
 }
 
 impl<B: Data> SendHalf for Sending<B> {
+    /// `h2` takes any amount of data at once. The write completes only when little of it is left, so that the link notices a peer that
+    /// does not read. The link repeats a write with the same chunks until then.
     fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
         chunks: &mut &mut [Bytes],
     ) -> Poll<Result<(), Broken>> {
-        let passed = self.poll_pass(cx, chunks);
-        passed.map_err(|error| self.stream.broken(error.as_ref()))
+        if !self.is_passed {
+            self.pass(chunks).map_err(|_| self.stream.broken(None))?;
+            self.is_passed = true;
+        }
+        ready!(self.unsent.poll_at_most(cx, |connection_bytes| {
+            match (connection_bytes > CROWDED_BYTES, self.has_written) {
+                (true, _) => UNWATCHED_BYTES,
+                (false, true) => SEND_BUFFER_BYTES,
+                (false, false) => FIRST_WRITE_BYTES,
+            }
+        }));
+        (self.is_passed, self.has_written) = (false, true);
+        mem::take(chunks).fill(Bytes::new());
+        Poll::Ready(Ok(()))
     }
 
     /// `h2` lets the streams take turns.
@@ -146,7 +161,7 @@ impl<B: Data> SendHalf for Sending<B> {
 
     fn finish(&mut self) {
         if !mem::replace(&mut self.has_ended, true) {
-            let end = watched(Vec::new(), &self.stream.sent);
+            let end = guarded(Bytes::new(), self.stream.sent.clone().drop_guard());
             let _ = lock(&self.stream.send).send_data(end, true);
         }
     }
@@ -158,6 +173,11 @@ impl<B: Data> SendHalf for Sending<B> {
         } else if !had_ended {
             let _ = lock(&self.stream.send).send_trailers(HeaderMap::new());
         }
+    }
+
+    fn reset_unread(&mut self) {
+        self.has_ended = true;
+        lock(&self.stream.send).send_reset(Reason::ENHANCE_YOUR_CALM);
     }
 
     /// Data counts as acknowledged when it was written: whatever this side sends later arrives after it.

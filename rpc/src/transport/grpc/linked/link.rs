@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    control::{Control, Data},
+    control::Control,
     halves::{Halves, Receiving, Sending},
+    unsent::Data,
 };
 use crate::{
     call::Peer,
@@ -76,6 +77,7 @@ impl<S: Side> Link for Http2Link<S> {
     type Recv = Receiving<S::Data>;
 
     const MAX_CALLS_SETTING: &str = "GrpcConfig::max_calls_per_connection";
+    const IS_BYTE_STREAM: bool = true;
 
     fn open_bi(&self) -> impl Future<Output = Result<Halves<S::Data>, Broken>> + Send {
         S::stream(&self.0, Kind::Both)

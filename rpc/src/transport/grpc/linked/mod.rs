@@ -5,6 +5,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `unsent` | tells when `h2` has written data |
 //! | `control` | the first stream, which carries the reason why the link ends |
 //! | `halves` | one stream of HTTP/2 as the two halves of a stream of the link |
 //! | `link` | the connection as a [`Link`](crate::link::Link) |
@@ -15,6 +16,7 @@ mod control;
 mod halves;
 mod link;
 mod server;
+mod unsent;
 
 pub(super) use self::{
     client::{LinkedConnection, request_link},

@@ -12,18 +12,16 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    control::{Control, Data},
+    control::Control,
     halves::{Halves, Input, halves},
     link::{CONTENT_TYPE, Http2Link, Kind, MAX_SPARE_STREAMS, PROTOCOL, Shared, Side},
+    unsent::Data,
 };
 use crate::{
     link::{self, Broken, CloseCode, Direction, Limits, Link as _, Peaks, ServedPeer, Services},
-    platform::{Instant, after, lock, spawn, timeout},
+    platform::{Instant, after, lock, spawn},
     server::Router,
-    transport::grpc::{
-        http2::{ReceiveBuffer, ReceivedBody as _, RecvBody},
-        socket::LINGER,
-    },
+    transport::grpc::http2::{ReceiveBuffer, ReceivedBody as _, RecvBody},
 };
 
 /// Returns the calls that a link may have on a connection with this limit on streams, or `None` if the limit is too low for a link.
@@ -31,8 +29,8 @@ pub(crate) fn max_linked_calls(max_streams: u32) -> Option<u32> {
     (max_streams >= 4 * STREAMS_WITHOUT_CALLS).then(|| max_streams - STREAMS_WITHOUT_CALLS)
 }
 
-/// Streams for the control, the lanes, the spares, and the responses to the small calls that a client makes beyond its limit.
-const STREAMS_WITHOUT_CALLS: u32 = 48;
+/// Streams for the control, the lanes, the spares, and the small and the critical calls that a client makes beyond its limit.
+const STREAMS_WITHOUT_CALLS: u32 = 64;
 
 /// Returns whether a request asks for a link. Only the first request of a connection can.
 pub(crate) fn asks_for_link<B: Data>(
@@ -88,7 +86,7 @@ impl<B: Data> ServedLink<B> {
                 _ = own.closed() => {}
             }
             own.close(CloseCode::Done, "the link has ended");
-            let _ = timeout(LINGER, own.close_sent()).await;
+            own.close_sent().await;
         }));
         Some(Self { link, drain, task })
     }

@@ -2,7 +2,12 @@
 //!
 //! Linux can open a pipe a second time. The new file does not block, while other processes keep the mode of the one that they share.
 
-use std::{fs::File, io, os::fd::AsRawFd as _, sync::Arc};
+use std::{
+    fs::{self, File},
+    io,
+    os::fd::AsRawFd as _,
+    sync::Arc,
+};
 
 use rustix::{
     event::{PollFd, PollFlags, poll},
@@ -12,13 +17,18 @@ use tokio::net::unix::pipe::OpenOptions;
 
 use super::input::Input;
 
-fn path(file: &File) -> String {
-    format!("/proc/self/fd/{}", file.as_raw_fd())
+/// Fails unless the file is a pipe without a name. If a named one has lost its writer, a new reader would wait for the next one.
+fn path(file: &File) -> io::Result<String> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let is_pipe = fs::read_link(&path)?.to_string_lossy().starts_with("pipe:");
+    is_pipe
+        .then_some(path)
+        .ok_or_else(|| io::ErrorKind::Unsupported.into())
 }
 
 /// Fails unless the input is a pipe that this process may open.
 pub(super) fn input(input: &File) -> io::Result<Input> {
-    let reader = OpenOptions::new().open_receiver(path(input))?;
+    let reader = OpenOptions::new().open_receiver(path(input)?)?;
     let watched = Arc::new(input.try_clone()?);
     let unread = Arc::clone(&watched);
     Ok(Input {
@@ -33,6 +43,6 @@ pub(super) fn input(input: &File) -> io::Result<Input> {
 
 /// Fails unless the output is a pipe that this process may open.
 pub(super) fn output(output: &File) -> io::Result<File> {
-    let sender = OpenOptions::new().open_sender(path(output))?;
+    let sender = OpenOptions::new().open_sender(path(output)?)?;
     sender.into_nonblocking_fd().map(File::from)
 }

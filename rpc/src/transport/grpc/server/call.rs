@@ -97,11 +97,9 @@ impl MessageOptions {
         (own.max(of_dispatch), own.message_bytes())
     }
 
-    /// Returns whether the options say nothing that the router does not say, given its preferred encoding.
-    pub(super) fn follow(&self, router: Option<Encoding>) -> bool {
-        self.max_message_bytes.is_none()
-            && self.accept == Encoding::ALL
-            && self.send.first() == router.as_ref()
+    /// Returns whether the options neither limit nor compress messages.
+    pub(super) fn are_plain(&self) -> bool {
+        self.max_message_bytes.is_none() && self.accept == Encoding::ALL && self.send.is_empty()
     }
 
     /// Lets the default total of memory follow the limit of this transport.

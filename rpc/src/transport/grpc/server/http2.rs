@@ -157,7 +157,7 @@ where
     let mut batch = VecDeque::new();
     let mut schedule = Schedule::new(Order::BeforeOneway);
     let mut sequencers = HashMap::new();
-    let mut link = None::<ServedLink<Chunk>>;
+    let (mut link, mut has_link_ended) = (None::<ServedLink<Chunk>>, false);
     loop {
         let mut poll_accept = |cx: &mut Context<'_>| {
             let accepted = h2.poll_accept(cx);
@@ -168,7 +168,7 @@ where
                 h2.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                 return h2.poll_accept(cx);
             }
-            if accepted.is_pending() && closes_idle && !h2.has_streams() {
+            if accepted.is_pending() && (has_link_ended || closes_idle && !h2.has_streams()) {
                 // Sends the final GOAWAY. `h2` would otherwise wait for the client's response to its ping.
                 h2.abrupt_shutdown(Reason::NO_ERROR);
                 return h2.poll_accept(cx);
@@ -240,7 +240,7 @@ where
                 shutdown.begin();
             }
             Some(()) = OptionFuture::from(cut.as_mut()) => return false,
-            Some(_) = OptionFuture::from(link.as_mut().map(|link| &mut link.task)) => break,
+            Some(_) = OptionFuture::from(link.as_mut().map(|link| &mut link.task)), if !has_link_ended => has_link_ended = true,
             step = shutdown.next() => match step {
                 Step::Drain => {
                     cut = Some(Box::pin(connection.subscriber_overdue()));
@@ -260,13 +260,14 @@ where
                     connection.abort();
                     link.iter().for_each(|link| link.abort(connection.abort_status().message()));
                 }
-                Step::Close => break,
+                Step::Close => {
+                    h2.abrupt_shutdown(Reason::NO_ERROR);
+                    let closed = poll_fn(|cx| h2.poll_closed(cx));
+                    return timeout(LINGER, closed).await.is_ok();
+                }
             }
         }
     }
-    h2.abrupt_shutdown(Reason::NO_ERROR);
-    let closed = poll_fn(|cx| h2.poll_closed(cx));
-    timeout(LINGER, closed).await.is_ok()
 }
 
 /// Starts calls until their responses should be written.

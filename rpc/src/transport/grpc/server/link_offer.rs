@@ -32,9 +32,7 @@ impl LinkOffer {
         shared: &ServerState,
     ) -> Option<Self> {
         let is_local = matches!(caller.peer(), Peer::Unknown | Peer::Local { .. });
-        if !is_local
-            || caller.standing() == Some(Standing::Unknown)
-            || !shared.options.follow(shared.router.encoding)
+        if !is_local || caller.standing() == Some(Standing::Unknown) || !shared.options.are_plain()
         {
             return None;
         }

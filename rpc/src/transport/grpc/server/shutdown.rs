@@ -137,7 +137,7 @@ impl ConnectionShutdown {
         self.abort_at.take_if(|_| !self.server_ends);
     }
 
-    /// Drains without waiting for another call, because the client loses none.
+    /// Drains without waiting for another call, because a link announces its drain itself.
     pub(crate) const fn without_wait(&mut self) {
         self.max_wait = Duration::ZERO;
     }

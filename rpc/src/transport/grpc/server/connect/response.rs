@@ -187,7 +187,7 @@ impl ConnectBody {
             };
             check_size(message.len(), self.sizes.message_bytes(), "the response")?;
             if let Some(json) = &self.json {
-                message = json.to_json(message)?.into();
+                message = json.to_json_bytes(&message)?.into();
             }
             Ok(
                 match self
