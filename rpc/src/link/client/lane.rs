@@ -265,7 +265,7 @@ pub(super) async fn accept_large_responses<L: Link>(
         let (state, reading) = (Arc::clone(&state), ReadingTask::new(&state));
         spawn(async move {
             if let Err(error) = read_large_response(&state, recv).await {
-                tracing::debug!(peer = %state.link.name(), error = %OneLine(&error), "ignoring a stream of the server that carries no response");
+                tracing::debug!(peer = %state.link.peer(), error = %OneLine(&error), "ignoring a stream of the server that carries no response");
             }
             drop(reading);
         });

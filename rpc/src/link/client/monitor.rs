@@ -79,7 +79,7 @@ async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
         () = publish_paths(state) => return,
         status = detect_silence(&lanes) => status,
     };
-    tracing::warn!(peer = %state.link.name(), %status, "closing the connection");
+    tracing::warn!(peer = %state.link.peer(), %status, "closing the connection");
     state.fail(status);
     state
         .link

@@ -257,7 +257,7 @@ impl<L: Link> State<L> {
     /// Records that the server has been silent for this time.
     pub(super) fn suspect(&self, silent: Duration) {
         let (peer, max_wait) = (
-            self.link.name(),
+            self.link.peer(),
             self.liveness.config.timeout.min(MAX_OUTAGE),
         );
         let until = Instant::now() + max_wait.saturating_sub(silent);
@@ -295,7 +295,7 @@ impl<L: Link> State<L> {
             let read = timeout(LAST_READ_TIMEOUT, readers.wait_for(|readers| *readers == 0));
             let mut status = self.closed_status();
             if read.await.is_err() {
-                tracing::debug!(peer = %self.link.name(), "responses were left unread at the end of a connection");
+                tracing::debug!(peer = %self.link.peer(), "responses were left unread at the end of a connection");
                 // The server may have answered any of the remaining calls.
                 status = status.with_accepted();
             }
@@ -316,7 +316,7 @@ impl<L: Link> State<L> {
     /// Closes the connection because the server violated the protocol.
     pub(super) fn break_protocol(&self, error: &WireError) {
         let status = wire_status(Side::Client, error);
-        tracing::warn!(peer = %self.link.name(), error = %OneLine(&error), "the server broke the protocol: closing the connection");
+        tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the server broke the protocol: closing the connection");
         self.fail(status);
         self.link.close(CloseCode::Protocol, &error.to_string());
     }

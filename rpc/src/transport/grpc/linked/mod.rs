@@ -21,4 +21,5 @@ mod unsent;
 pub(super) use self::{
     client::{LinkedConnection, request_link},
     server::{ServedLink, asks_for_link, max_linked_calls},
+    unsent::Data,
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use h2::server::SendResponse;
 use http::header::USER_AGENT;
 
-use super::{caller::Callers, in_flight::Chunk, state::ServerState};
+use super::{caller::Callers, state::ServerState};
 use crate::{
     admission::Caller,
     call::{Peer, Standing},
@@ -14,7 +14,7 @@ use crate::{
     server::Router,
     transport::grpc::{
         http2::{ReceiveBuffer, RecvBody},
-        linked::{ServedLink, max_linked_calls},
+        linked::{Data, ServedLink, max_linked_calls},
     },
 };
 
@@ -57,12 +57,12 @@ impl LinkOffer {
     }
 
     /// Begins the link that a request asks for.
-    pub(super) fn serve(
+    pub(super) fn serve<B: Data>(
         &self,
-        (request, respond): (http::Request<RecvBody>, SendResponse<Chunk>),
+        (request, respond): (http::Request<RecvBody>, SendResponse<B>),
         (router, callers): (&Router, &Callers),
         receive_buffer: &Arc<ReceiveBuffer>,
-    ) -> Option<ServedLink<Chunk>> {
+    ) -> Option<ServedLink<B>> {
         let headers = request.headers();
         let arrival = callers.arrival(request.uri(), headers, headers.get(USER_AGENT));
         let router = router.clone().with_arrival(arrival);
