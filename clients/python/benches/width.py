@@ -25,7 +25,8 @@ def method(target: str, path: str) -> Iterator[Callable[[bytes], bytes]]:
     trust = grpc.ssl_channel_credentials(certificate.encode())
     options = [("grpc.enable_http_proxy", 0), ("grpc.max_receive_message_length", 10 << 20)]
     with grpc.secure_channel(address, trust, options) as theirs:
-        yield theirs.unary_unary(path)
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = theirs.unary_unary(path)
+        yield call
 
 
 def main() -> None:

@@ -124,8 +124,10 @@ async fn calls_share_a_stream_unless_a_setting_needs_grpc() {
     assert_eq!(requests(server(&handler), plain()).await, 3);
 
     let few_calls = |router| {
-        let mut config = GrpcConfig::default();
-        config.max_calls_per_connection = 255;
+        let config = GrpcConfig {
+            max_calls_per_connection: 255,
+            ..GrpcConfig::default()
+        };
         GrpcServer::with_config(router, config)
     };
     for settings in [without_link, few_calls] {
