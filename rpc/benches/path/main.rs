@@ -3,8 +3,8 @@
 //! `path lane 64 20000` makes 20000 calls over a lane with 64 calls in flight. Both ends run on one thread and communicate over pipes in
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
 //! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` makes
-//! calls over HTTP/2, and `items` counts the items of streams instead of calls. `.ci/instructions` compares the costs of calls and
-//! frames with `counts.txt`.
+//! calls over HTTP/2, and `items` counts the items of streams instead of calls. `oneway` makes one-way calls over a lane, and flushes
+//! after as many as are in flight. `.ci/instructions` compares the costs of calls and frames with `counts.txt`.
 
 mod frames;
 mod pipe;
@@ -31,6 +31,8 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 trait Bench {
     async fn echo(&self, payload: Bytes) -> Result<Bytes>;
     async fn items(&self, count: u64) -> Result<Streaming<Bytes>>;
+    #[rpc(oneway)]
+    async fn tell(&self, payload: Bytes);
 }
 
 struct Answers;
@@ -44,11 +46,13 @@ impl Bench for Answers {
         let item = Bytes::from(PAYLOAD.to_vec());
         Ok(Streaming::from_iter((0..count).map(move |_| item.clone())))
     }
+
+    async fn tell(&self, _: Bytes) {}
 }
 
 const PAYLOAD: &[u8] = &[7; 64];
 
-const USAGE: &str = "path frames|grpc|items|lane|memory|authorize|compression|deadline|gate|limit|measure|retry|trace IN_FLIGHT CALLS";
+const USAGE: &str = "path frames|grpc|items|lane|memory|oneway|authorize|compression|deadline|gate|limit|measure|retry|trace IN_FLIGHT CALLS";
 
 fn main() -> Outcome<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -72,7 +76,7 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
     let (_drain, stop) = watch::channel(None);
     let channel = if way == "grpc" {
         over_grpc(router).await?
-    } else if !matches!(way, "lane" | "items") {
+    } else if !matches!(way, "lane" | "items" | "oneway") {
         Channel::new(Memory::new(layered(router, way)?))
     } else {
         let services = Services::new(router.services());
@@ -97,6 +101,15 @@ async fn run(way: &str, in_flight: usize, calls: usize) -> Outcome<()> {
     if way == "items" {
         let mut items = client.items(calls as u64).await?;
         while items.next().await.transpose()?.is_some() {}
+        return Ok(());
+    }
+    if way == "oneway" {
+        for _ in 0..calls / in_flight {
+            for _ in 0..in_flight {
+                client.tell(Bytes::from_static(PAYLOAD)).await;
+            }
+            client.flush().await?;
+        }
         return Ok(());
     }
     drive(client, in_flight, calls).await
