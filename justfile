@@ -66,7 +66,7 @@ tools:
 browser *ARGS:
     bash .ci/browser {{ARGS}}
 
-# Checks other operating systems, aarch64 and the oldest Rust.
+# Checks other operating systems and aarch64.
 platforms *NAMES:
     bash .ci/platforms {{NAMES}}
 

@@ -40,7 +40,6 @@ pub fn check_arguments(
 }
 
 /// Runs the command in the arguments of the process.
-#[must_use]
 pub fn run() -> ExitCode {
     let cli = Cli::of(env::args_os()).unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.json);

@@ -6,6 +6,16 @@ use std::{
     process::{Command, ExitCode},
 };
 
+// Only examples use these crates. They are no dev-dependencies, because those cannot be optional.
+#[cfg(any(feature = "image", feature = "vm"))]
+use blixard_services as _;
+#[cfg(feature = "image")]
+use indicatif as _;
+#[cfg(feature = "gossip")]
+use iroh_gossip as _;
+#[cfg(feature = "grpc")]
+use tonic_health as _;
+
 /// Runs an example that is a package of its own, with the arguments of this process.
 ///
 /// These examples are separate packages because they need a database, a Raft engine or gRPC, which cargo would

@@ -197,10 +197,10 @@ fn run(command: &mut Command) -> String {
 
 /// Returns a command for the example, which Cargo builds into a folder beside the tests.
 fn example(name: &str) -> Command {
-    let mut path: PathBuf = std::env::current_exe().expect("a test is a file");
-    path.pop();
-    path.pop();
-    path.push("examples");
+    let test = std::env::current_exe().expect("a test is a file");
+    // The test is in PROFILE/build/PACKAGE/HASH/out.
+    let profile = test.ancestors().nth(5).expect("cargo has built the test");
+    let mut path: PathBuf = profile.join("examples");
     path.push(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     assert!(
         path.is_file(),

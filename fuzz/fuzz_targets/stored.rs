@@ -138,7 +138,7 @@ fn marks(data: &[u8]) {
         return;
     };
     let (count, path) = (u64::from_le_bytes(*count), support::file("log-0.mark", &[]));
-    let record = postcard::to_stdvec(&(count, origin::Origin::of(&path).unwrap())).unwrap();
+    let record = postcard::to_vec(&(count, origin::Origin::of(&path).unwrap())).unwrap();
     let mut file = File::options().write(true).open(path).unwrap();
     for mut slot in [
         [blake3::hash(&record).as_bytes(), &record[..]].concat(),

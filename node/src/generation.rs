@@ -63,7 +63,7 @@ impl Generation {
     pub(crate) fn learn(&self, term: u64) {
         if self
             .term
-            .fetch_update(Relaxed, Relaxed, |known| {
+            .try_update(Relaxed, Relaxed, |known| {
                 is_earlier(known.max(1), term).then_some(term)
             })
             .is_ok()

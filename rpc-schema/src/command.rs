@@ -26,7 +26,6 @@ use crate::golden::Golden;
 /// | `set FILE` | writes the descriptor set, for `grpcurl -protoset` and `buf curl --schema`; `-` is the standard output |
 ///
 /// Returns exit code 0 on success, 1 if the command failed or `check` found a difference, and 2 if the command is unknown.
-#[must_use]
 pub fn main(services: &[&ServiceDescriptor]) -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

@@ -41,7 +41,7 @@ pub struct Metadata {
 
 #[derive(Clone, Default)]
 struct Entries {
-    list: SmallVec<[Entry; 2]>,
+    list: SmallVec<Entry, 2>,
     /// Number of entries at the start of the list that a status has received from a server.
     received: usize,
 }
@@ -254,7 +254,7 @@ impl Metadata {
         self.entries.as_ref().map_or(&[], |entries| &entries.list)
     }
 
-    fn entries_mut(&mut self) -> &mut SmallVec<[Entry; 2]> {
+    fn entries_mut(&mut self) -> &mut SmallVec<Entry, 2> {
         &mut self.entries.get_or_insert_default().list
     }
 }

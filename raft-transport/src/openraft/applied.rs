@@ -4,6 +4,7 @@ use std::io;
 
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
 
+use super::format::postcard;
 use super::{
     format::{Part, engine},
     state::{broken, existing_table},
@@ -38,7 +39,7 @@ impl Applied {
         table: &mut redb::Table<'_, &'static str, &'static [u8]>,
     ) -> io::Result<()> {
         let parts = (Part(&self.last), Part(&self.members));
-        let bytes = postcard::to_stdvec(&parts).map_err(broken)?;
+        let bytes = postcard::to_vec(&parts).map_err(broken)?;
         table.insert(APPLIED, bytes.as_slice()).map_err(broken)?;
         Ok(())
     }

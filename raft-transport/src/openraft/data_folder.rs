@@ -14,6 +14,7 @@ use blixard_services::{
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::format::postcard;
 use super::{
     applied::stored_progress,
     disk::{DatabaseFile, Mark, Origin, Space},
@@ -259,7 +260,7 @@ pub(super) fn write(
     key: &'static str,
     value: &impl Serialize,
 ) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(value).map_err(broken)?;
+    let bytes = postcard::to_vec(value).map_err(broken)?;
     meta.insert(key, bytes.as_slice()).map_err(broken)?;
     Ok(())
 }

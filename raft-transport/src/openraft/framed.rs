@@ -21,8 +21,8 @@ use openraft::{
     type_config::alias::{LogIdOf, SnapshotMetaOf, VoteOf},
     vote::{RaftLeaderId as _, RaftVote as _},
 };
-use postcard::take_from_bytes;
 
+use super::format::postcard::{from_bytes, take_from_bytes};
 use super::{
     codec::malformed,
     format::{
@@ -178,7 +178,7 @@ fn read_unframed<C: RaftTypeConfig>(
     bytes: &[u8],
 ) -> Result<(WithStore<AppendEntriesRequest<C>>, Option<Unreadable>)> {
     let (Part(vote), Part(prev_log_id), count) =
-        postcard::from_bytes::<(_, _, u64)>(bytes).map_err(malformed)?;
+        from_bytes::<(_, _, u64)>(bytes).map_err(malformed)?;
     if count == 0 {
         return Ok((WithStore::from_bytes(bytes).map_err(malformed)?, None));
     }

@@ -11,6 +11,7 @@ use blixard_services::redb_stamp::{Format, Stamp};
 use openraft::RaftTypeConfig;
 use redb::{Database, ReadableTable as _};
 
+use super::format::postcard;
 use super::{
     format::{
         Part,
@@ -84,7 +85,7 @@ pub(super) fn migrate<C: RaftTypeConfig>(
             }
             Err(_) if Some(index) <= snapshot => {
                 let (purged, _) = entry::log_id::<C>(&bytes).map_err(broken)?;
-                let purged = postcard::to_stdvec(&Part(&purged)).map_err(broken)?;
+                let purged = postcard::to_vec(&Part(&purged)).map_err(broken)?;
                 log.retain_in(..=index, |_, _| false).map_err(broken)?;
                 writing
                     .open_table(META)

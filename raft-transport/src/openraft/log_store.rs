@@ -26,6 +26,7 @@ use redb::{Database, ReadableDatabase, ReadableTable};
 use serde::Serialize;
 use tokio::sync::{Semaphore, oneshot};
 
+use super::format::postcard;
 use crate::{platform::spawn_blocking, state::lock};
 
 use super::{
@@ -497,7 +498,7 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(broken)
+    postcard::to_vec(value).map_err(broken)
 }
 
 fn writer_stopped() -> io::Error {

@@ -14,6 +14,7 @@ use openraft::{RaftTypeConfig, storage::IOFlushed};
 use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
+use super::format::postcard;
 use crate::{
     platform::{self, Program},
     state::lock,
@@ -259,7 +260,7 @@ impl<C: RaftTypeConfig> Writer<C> {
         let mut log = transaction.open_table(LOG).map_err(broken)?;
         let mut meta = transaction.open_table(META).map_err(broken)?;
         if let Some(mark) = &self.mark {
-            let count = postcard::to_stdvec(&mark.next_count()).map_err(broken)?;
+            let count = postcard::to_vec(&mark.next_count()).map_err(broken)?;
             meta.insert(TRANSACTIONS, count.as_slice())
                 .map_err(broken)?;
         }

@@ -12,6 +12,7 @@ use openraft::{
 };
 use tokio::{sync::watch, time::sleep};
 
+use super::format::postcard;
 use super::{
     codec::{decode, encode},
     conversions::StandardMembership,
@@ -44,7 +45,7 @@ pub(super) async fn exchange<C, SM>(
                 .nodes()
                 .map(|(id, node)| (*id, node.info().for_transport())),
         );
-        postcard::to_stdvec(&(Part(members.log_id()), roster))
+        postcard::to_vec(&(Part(members.log_id()), roster))
             .unwrap_or_default()
             .into()
     }));

@@ -21,6 +21,8 @@ use std::{
 use blixard_services::{paced_file::PacedFile, private_files};
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::format::postcard;
+
 /// Snapshot in a file. The file stays readable as long as a clone of this value exists, even after a newer snapshot has replaced it.
 ///
 /// The snapshot of an application's own state machine can have any content. [`id`](Self::id), [`meta`](Self::meta) and
@@ -247,7 +249,7 @@ impl<W: Write> SnapshotEncoder<W> {
             hasher: blake3::Hasher::new(),
         };
         this.write(MAGIC)?;
-        this.block(&postcard::to_stdvec(meta).map_err(invalid)?)?;
+        this.block(&postcard::to_vec(meta).map_err(invalid)?)?;
         Ok(this)
     }
 

@@ -125,7 +125,7 @@ fn scan(
     limit: usize,
 ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     table
-        .range::<&[u8]>((from, Bound::Unbounded))
+        .range((from, Bound::Unbounded))
         .map_err(broken)?
         .take(limit)
         .map(|pair| {

@@ -32,7 +32,7 @@ impl StateExport {
         let meta = Applied::of(&transaction)?.into_meta();
         let encoder = SnapshotEncoder::new(Vec::new(), &Part(&meta))?;
         let pairs = existing_table(&transaction, STATE)?
-            .map(|table| table.range_owned::<&[u8]>(..).map_err(broken))
+            .map(|table| table.range_owned(..).map_err(broken))
             .transpose()?;
         Ok(Self {
             pairs,

@@ -2,10 +2,12 @@
 
 use blixard_rpc::{Message as _, codec::Codec, message};
 use bytes::{Bytes, BytesMut};
-use postcard::{Error, Result};
 
 use super::{
-    format::{Decode, Encode},
+    format::{
+        Decode, Encode,
+        postcard::{Error, Result},
+    },
     store_id::StoreId,
 };
 
@@ -111,7 +113,7 @@ impl<T: Encode> Encode for Noted<T> {
             let mut encoded = BytesMut::new();
             notes
                 .encode(Codec::Protobuf, &mut encoded)
-                .map_err(|_| Error::SerdeSerCustom)?;
+                .map_err(|_| Error("the notes cannot be encoded"))?;
             bytes.extend(NOTES);
             bytes.extend_from_slice(&encoded);
         }
@@ -131,7 +133,9 @@ impl<T: Decode> Decode for Noted<T> {
         Ok((
             Self(
                 message,
-                notes.transpose().map_err(|_| Error::SerdeDeCustom)?,
+                notes
+                    .transpose()
+                    .map_err(|_| Error("the notes are not valid"))?,
             ),
             &[],
         ))

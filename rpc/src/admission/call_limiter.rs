@@ -140,7 +140,7 @@ impl CallLimiter {
     #[inline]
     fn take_below(&self, limit: usize) -> bool {
         let one_more = |taken| (taken < limit).then_some(taken + 1);
-        self.taken.fetch_update(SeqCst, SeqCst, one_more).is_ok()
+        self.taken.try_update(SeqCst, SeqCst, one_more).is_ok()
     }
 
     /// Takes a free place, if there is one, for the first call that waits.

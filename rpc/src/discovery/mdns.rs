@@ -174,7 +174,7 @@ async fn join_interfaces(library: &DropGuard, joined: &mut BTreeSet<Ipv4Addr>) {
 }
 
 async fn interfaces() -> Vec<Interface> {
-    spawn_blocking(netdev::get_interfaces)
+    spawn_blocking(|| netdev::interfaces().collect())
         .await
         .unwrap_or_default()
 }

@@ -329,7 +329,7 @@ impl Budget {
             short_turns.store(SHORT_TURNS, Ordering::Relaxed);
         }
         let one_less = |turns: usize| turns.checked_sub(1);
-        match short_turns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less) {
+        match short_turns.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less) {
             Ok(_) => SHORT_TURN_BYTES,
             Err(_) => LONG_TURN_BYTES,
         }

@@ -1,5 +1,7 @@
 //! [`Message`], and the codecs for `#[message]` types: protobuf, based on the fields, and postcard, based on serde.
 
+use std::convert::Infallible;
+
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
@@ -96,9 +98,12 @@ pub(super) fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut Bytes
     check_written(written)
 }
 
+/// Result of postcard for an output that cannot fail.
+pub(super) type Written = Result<(), postcard::SerializerError<Infallible, Infallible>>;
+
 /// Returns the error of the message that was encoded last, given the result of postcard.
 #[inline]
-pub(super) fn check_written(written: postcard::Result<()>) -> Result<()> {
+pub(super) fn check_written(written: Written) -> Result<()> {
     check_refused()?;
     written.map_err(|error| {
         Status::internal(format!("cannot encode the message: {error}")).with_source(error)
@@ -183,15 +188,17 @@ pub(super) struct Append<'a>(pub(super) &'a mut BytesMut);
 
 impl postcard::ser_flavors::Flavor for Append<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.extend_from_slice(&[byte]);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         // Most numbers and lengths have few bytes. With a constant length, they need no call of `memcpy`.
         match *bytes {
             [a] => self.0.extend_from_slice(&[a]),
@@ -203,7 +210,7 @@ impl postcard::ser_flavors::Flavor for Append<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -213,20 +220,22 @@ struct Count(usize);
 
 impl postcard::ser_flavors::Flavor for Count {
     type Output = usize;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, _: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, _: u8) -> Result<(), Infallible> {
         self.0 += 1;
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.0 += bytes.len();
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<usize> {
+    fn finalize(self) -> Result<usize, Infallible> {
         Ok(self.0)
     }
 }

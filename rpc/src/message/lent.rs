@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::{BufMut as _, BytesMut};
 
 use super::{
-    codec::{Append, check_written, forget_refused},
+    codec::{Append, Written, check_written, forget_refused},
     single::encode_single,
     whole::{Encode, MESSAGE},
 };
@@ -77,7 +77,7 @@ impl<F: Fn(&mut Arguments<'_>)> Encode<MESSAGE> for Lent<F> {
 pub struct Arguments<'a> {
     codec: Codec,
     out: Output<'a>,
-    written: &'a mut postcard::Result<()>,
+    written: &'a mut Written,
 }
 
 impl Sink for Arguments<'_> {

@@ -92,11 +92,10 @@ macro_rules! select {
 
 /// Returns whether the current code runs on a host of a simulation.
 pub(crate) fn is_simulated() -> bool {
-    #[cfg(feature = "testing")]
-    if simulated::Process::current().is_some() {
-        return true;
+    cfg_select! {
+        feature = "testing" => simulated::Process::current().is_some(),
+        _ => false,
     }
-    false
 }
 
 /// Returns the time `duration` after `start`, or thirty years later if the sum is out of range.

@@ -71,7 +71,7 @@ impl Throttle {
     pub(crate) fn succeeded(&self) {
         // Nearly always all tokens are available. The load then avoids a write to a shared cache line.
         if self.tokens.load(Relaxed) < self.max {
-            let _ = self.tokens.fetch_update(Relaxed, Relaxed, |tokens| {
+            let _ = self.tokens.try_update(Relaxed, Relaxed, |tokens| {
                 Some(tokens.saturating_add(self.success).min(self.max))
             });
         }
@@ -79,7 +79,7 @@ impl Throttle {
 
     /// Records a failed call.
     pub(crate) fn failed(&self) {
-        let _ = self.tokens.fetch_update(Relaxed, Relaxed, |tokens| {
+        let _ = self.tokens.try_update(Relaxed, Relaxed, |tokens| {
             Some(tokens.saturating_sub(Self::FAILURE))
         });
     }

@@ -48,7 +48,7 @@ impl<const SECONDS: u64, const LINES: u8> LogLimiter<SECONDS, LINES> {
             }
             (window & 0xff < u64::from(LINES)).then_some(window + 1)
         };
-        if self.window.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
+        if self.window.try_update(Relaxed, Relaxed, one_more).is_ok() {
             return Some(self.suppressed.swap(0, Relaxed));
         }
         self.suppressed.fetch_add(1, Relaxed);

@@ -253,10 +253,7 @@ impl<'de> Reader<'_, Plan> {
 
     fn fields<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
         let plan = self.of;
-        let (mut seen, mut oneofs) = (
-            SmallVec::<[Written; 8]>::new(),
-            SmallVec::<[usize; 2]>::new(),
-        );
+        let (mut seen, mut oneofs) = (SmallVec::<Written, 8>::new(), SmallVec::<usize, 2>::new());
         // The position after the highest one that was seen.
         let mut next = 0;
         while let Some(name) = object.next_key_seed(Name)? {
@@ -296,7 +293,7 @@ impl<'de> Reader<'_, Plan> {
     /// Puts the last fields in the order of their numbers, so that the encoding does not depend on the order in the JSON.
     fn sort(&mut self, fields: &mut [Written]) {
         let start = fields[0].1.start;
-        let unsorted = SmallVec::<[u8; 256]>::from_slice(&self.out[start..]);
+        let unsorted = SmallVec::<u8, 256>::from(&self.out[start..]);
         self.out.truncate(start);
         fields.sort_unstable_by_key(|(position, _)| *position);
         for (_, bytes) in fields {
@@ -443,13 +440,13 @@ impl<'de> Visitor<'de> for Reader<'_, Field> {
             plan: plan.as_deref(),
             omits_default: false,
         };
-        let mut seen = HashSet::<SmallVec<[u8; 16]>, RandomState>::default();
+        let mut seen = HashSet::<SmallVec<u8, 16>, RandomState>::default();
         while let Some(name) = object.next_key_seed(Name)? {
             let (before, start) = (self.out.len(), self.open(number, WireType::LengthDelimited));
             let key = self.open(keys.number, keys.wire);
             scalar::encode(&keys.kind, &name, keys.kind == Kind::String, self.out)
                 .ok_or_else(|| Error::custom(format!("invalid key '{name}'")))?;
-            let is_new = seen.insert(SmallVec::from_slice(&self.out[key..]));
+            let is_new = seen.insert(SmallVec::from(&self.out[key..]));
             self.close(keys.number, keys.wire, key);
             if object.next_value_seed(self.with(&value))? {
                 self.close(number, WireType::LengthDelimited, start);

@@ -15,7 +15,7 @@ use serde::{
     Serialize, Serializer,
     ser::{Error, SerializeMap, SerializeSeq as _},
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     cbor,
@@ -74,7 +74,7 @@ struct Span<'a> {
     bytes: &'a [u8],
 }
 
-type Spans<'a> = SmallVec<[Span<'a>; 8]>;
+type Spans<'a> = SmallVec<Span<'a>, 8>;
 
 /// All occurrences of a message ([`Plan`]) or of a [`Field`]. As in protobuf, later ones extend a message and replace a scalar.
 struct Json<'a, T> {
@@ -313,7 +313,8 @@ impl Json<'_, Field> {
 fn scan<'a, E: Error>(plan: &Plan, occurrences: &[Span<'a>]) -> Result<Spans<'a>, E> {
     let (mut spans, mut is_sorted) = (Spans::new(), true);
     // For each oneof, its last variant, and the first span from which that variant is set.
-    let mut chosen: SmallVec<[(u32, usize); 4]> = smallvec![(u32::MAX, 0); plan.oneofs];
+    let mut chosen: SmallVec<(u32, usize), 4> =
+        std::iter::repeat_n((u32::MAX, 0), plan.oneofs).collect();
     for occurrence in occurrences {
         let mut rest = occurrence.bytes;
         while !rest.is_empty() {

@@ -100,7 +100,7 @@ impl Side {
         };
         let before = self
             .dice
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         before.unwrap_or_else(|state| state) >> 8
     }
 }

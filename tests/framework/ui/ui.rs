@@ -5,7 +5,7 @@
 use std::process::Command;
 
 /// Version of rustc that printed the messages in `fail/`. Change this version before you update the messages with another compiler.
-const WRITTEN_WITH: &str = "1.95";
+const WRITTEN_WITH: &str = "1.100";
 
 /// Declares the valid programs. As modules they are built at once, with the dependencies of the tests.
 macro_rules! valid_programs {

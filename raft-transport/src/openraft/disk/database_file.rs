@@ -64,7 +64,7 @@ impl DatabaseFile {
             path: path.to_owned(),
             file: match Program::current() {
                 Some(program) => Box::new(SimulatedFile::new(program, file)?),
-                None => Box::new(FileBackend::new(file).map_err(io::Error::other)?),
+                None => Box::new(FileBackend::new(file)),
             },
             space: space.clone(),
             is_accepted: AtomicBool::new(false),
@@ -94,7 +94,7 @@ impl DatabaseFile {
             return self
                 .0
                 .space
-                .watch(&self.0.path, || self.0.file.read(offset, out));
+                .watch(&self.0.path, || Ok(self.0.file.read(offset, out)?));
         };
         let in_file = self.0.file.len()?.saturating_sub(offset);
         let in_file = usize::try_from(in_file)
@@ -132,7 +132,7 @@ impl DatabaseFile {
 impl Inner {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.space
-            .write(&self.path, || self.file.write(offset, data))?;
+            .write(&self.path, || Ok(self.file.write(offset, data)?))?;
         // A large transaction is synced at short intervals, as in `PacedFile`.
         let before = self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
         if before + data.len() >= PacedFile::SYNC_BYTES {
@@ -144,37 +144,38 @@ impl Inner {
     /// Syncs the file. A failed sync must not be repeated: the system may have dropped the unwritten data.
     fn sync(&self) -> io::Result<()> {
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        self.space.watch(&self.path, || self.file.sync_data())
+        self.space.watch(&self.path, || Ok(self.file.sync_data()?))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.space.write(&self.path, || self.file.set_len(length))
+        self.space
+            .write(&self.path, || Ok(self.file.set_len(length)?))
     }
 }
 
 impl StorageBackend for DatabaseFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let changes = self.changes();
         let length = changes.iter().flat_map(|changes| changes.iter().rev());
         let mut length = length.filter_map(|change| match change {
             Change::Length(length) => Some(*length),
             _ => None,
         });
-        let of_file = || self.0.space.watch(&self.0.path, || self.0.file.len());
-        length.next().map_or_else(of_file, Ok)
+        let of_file = || self.0.space.watch(&self.0.path, || Ok(self.0.file.len()?));
+        Ok(length.next().map_or_else(of_file, io::Result::Ok)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.read_unchecked(offset, out)?;
         let sums = PageSums::of(offset, out);
         let checked = lock(&self.0.sums).check_read(sums);
         checked.map_err(|error| {
-    tracing::error!(file = ?self.0.path, error = %OneLine(&error), "a file of the store has changed on the disk");
-    io::Error::new(error.kind(), format!("{} {error}", self.0.path.display()))
-})
+            tracing::error!(file = ?self.0.path, error = %OneLine(&error), "a file of the store has changed on the disk");
+            io::Error::new(error.kind(), format!("{} {error}", self.0.path.display())).into()
+        })
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         lock(&self.0.sums).truncate(length);
         match self.changes() {
             Some(mut changes) => changes.push(Change::Length(length)),
@@ -183,7 +184,7 @@ impl StorageBackend for DatabaseFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         match self.changes() {
             Some(mut changes) => changes.push(Change::Sync),
             None => self.0.sync()?,
@@ -191,7 +192,7 @@ impl StorageBackend for DatabaseFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let sums = PageSums::of(offset, data);
         lock(&self.0.sums).note_written(sums);
         match self.changes() {
@@ -201,7 +202,7 @@ impl StorageBackend for DatabaseFile {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.file.close()
     }
 
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_value_that_changes_on_the_disk_is_not_returned() {
-        use redb::{ReadableDatabase as _, TableDefinition};
+        use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
         const TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("values");
         let folder = blixard_harness::folder::Folder::new("page-sums");
         let path = folder.path().join("damaged.redb");

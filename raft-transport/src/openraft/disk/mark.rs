@@ -22,6 +22,7 @@ use std::{
 };
 
 use super::{origin::Origin, space::Space};
+use crate::openraft::format::postcard;
 use crate::random::random;
 
 /// The open mark of a log.

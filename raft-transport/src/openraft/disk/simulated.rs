@@ -7,7 +7,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use redb::{StorageBackend, backends::FileBackend};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 
 use crate::{platform::Program, state::lock};
 
@@ -29,7 +29,7 @@ struct Cache {
 
 impl SimulatedFile {
     pub(super) fn new(program: Program, file: File) -> io::Result<Self> {
-        let disk = FileBackend::new(file).map_err(io::Error::other)?;
+        let disk = FileBackend::new(file);
         let mut content = vec![0; disk.len()? as usize];
         disk.read(0, &mut content)?;
         let cache = Mutex::new(Cache {
@@ -54,22 +54,22 @@ impl SimulatedFile {
 }
 
 impl StorageBackend for SimulatedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.cache()?.content.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        io::Read::read_exact(
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(io::Read::read_exact(
             &mut self
                 .cache()?
                 .content
                 .get(offset as usize..)
                 .unwrap_or_default(),
             out,
-        )
+        )?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let (mut cache, length) = (self.cache()?, length as usize);
         // Without optimization, `resize` would fill the bytes one by one.
         let zeros = vec![0; length.saturating_sub(cache.content.len())];
@@ -79,18 +79,18 @@ impl StorageBackend for SimulatedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let (mut cache, range) = (self.cache()?, offset as usize..offset as usize + data.len());
         cache
             .content
             .get_mut(range.clone())
-            .ok_or(io::ErrorKind::UnexpectedEof)?
+            .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?
             .copy_from_slice(data);
         cache.dirty.push(range);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let Cache {
             content,
             dirty,

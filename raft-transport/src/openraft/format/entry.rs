@@ -29,6 +29,7 @@ use openraft::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::postcard;
 use super::{
     engine,
     part::{EntryPart, Part},
@@ -169,9 +170,7 @@ pub(crate) fn log_id<C: RaftTypeConfig>(bytes: &[u8]) -> Result<(LogIdOf<C>, &[u
 
 /// Appends a value in postcard.
 pub(crate) fn put(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), String> {
-    postcard::to_io(value, out)
-        .map(drop)
-        .map_err(|error| error.to_string())
+    postcard::to_extend(value, out).map_err(|error| error.to_string())
 }
 
 fn exactly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

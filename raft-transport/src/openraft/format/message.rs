@@ -6,9 +6,9 @@ use openraft::{
     RaftTypeConfig, raft,
     type_config::alias::{LogIdOf, VoteOf},
 };
-use postcard::{Result, take_from_bytes, to_stdvec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::postcard::{Result, take_from_bytes, to_vec};
 use crate::openraft::conversions::{self, HeartbeatResponse};
 
 use super::{
@@ -96,7 +96,7 @@ enum TransferError<V, O> {
 
 impl<C: RaftTypeConfig> Encode for raft::VoteRequest<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&VoteRequest {
+        to_vec(&VoteRequest {
             vote: Part(&self.vote),
             last: Part(&self.last_log_id),
             is_transfer: conversions::is_transfer(self),
@@ -117,7 +117,7 @@ impl<C: RaftTypeConfig> Decode for raft::VoteRequest<C> {
 
 impl<C: RaftTypeConfig> Encode for raft::VoteResponse<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&VoteResponse {
+        to_vec(&VoteResponse {
             vote: Part(&self.vote),
             is_granted: self.vote_granted,
             last: Part(&self.last_log_id),
@@ -141,7 +141,7 @@ impl<C: RaftTypeConfig> Decode for raft::VoteResponse<C> {
 
 impl<C: RaftTypeConfig> Encode for raft::AppendEntriesRequest<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&AppendRequest {
+        to_vec(&AppendRequest {
             vote: Part(&self.vote),
             previous: Part(&self.prev_log_id),
             entries: self.entries.iter().map(EntryPart::<C, _>::new).collect(),
@@ -169,7 +169,7 @@ impl<C: RaftTypeConfig> Decode for raft::AppendEntriesRequest<C> {
 
 impl<C: RaftTypeConfig> Encode for HeartbeatResponse<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&match self {
+        to_vec(&match self {
             Self::Success => AppendResponse::Success,
             Self::PartialSuccess(last) => AppendResponse::PartialSuccess(Part(last)),
             Self::Conflict => AppendResponse::Conflict,
@@ -195,7 +195,7 @@ impl<C: RaftTypeConfig> Decode for HeartbeatResponse<C> {
 
 impl<C: RaftTypeConfig> Encode for raft::StreamAppendResult<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&match self {
+        to_vec(&match self {
             Ok(last) => Ok(Part(last)),
             Err(raft::StreamAppendError::Conflict(log_id)) => {
                 Err(AppendError::Conflict(Part(log_id)))
@@ -228,7 +228,7 @@ impl<C: RaftTypeConfig> Decode for raft::StreamAppendResult<C> {
 
 impl<C: RaftTypeConfig<NodeId = u64>> Encode for raft::TransferLeaderRequest<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&TransferRequest {
+        to_vec(&TransferRequest {
             from: Part(self.from_leader()),
             to: *self.to_node_id(),
             last: Part(&self.last_log_id().cloned()),
@@ -247,7 +247,7 @@ impl<C: RaftTypeConfig> Encode for raft::TransferLeaderResponse<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
         use raft::TransferLeaderError::{LogNotFlushed, VoteChanged};
 
-        to_stdvec(&match self {
+        to_vec(&match self {
             Ok(()) => Ok(()),
             Err(VoteChanged { expected, actual }) => Err(TransferError::VoteChanged {
                 expected: Part(expected),
@@ -285,7 +285,7 @@ impl<C: RaftTypeConfig> Decode for raft::TransferLeaderResponse<C> {
 
 impl<C: RaftTypeConfig> Encode for raft::SnapshotResponse<C> {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&Part(&self.vote))
+        to_vec(&Part(&self.vote))
     }
 }
 
@@ -299,7 +299,7 @@ impl<C: RaftTypeConfig> Decode for raft::SnapshotResponse<C> {
 /// First message of a snapshot: the vote of the leader, and the metadata of the snapshot.
 impl<V: Any + Serialize, M: Any + Serialize> Encode for (&V, &M) {
     fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_stdvec(&(Part(self.0), Part(self.1)))
+        to_vec(&(Part(self.0), Part(self.1)))
     }
 }
 

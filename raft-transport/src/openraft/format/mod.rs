@@ -8,6 +8,7 @@ pub(super) mod engine;
 pub(super) mod entry;
 mod message;
 mod part;
+pub(super) mod postcard;
 mod value;
 
 #[cfg(test)]
@@ -23,5 +24,5 @@ pub(super) fn encode_membership(
 ) -> postcard::Result<Vec<u8>> {
     // The type of the commands does not matter, because the entry contains none.
     let payload = super::conversions::Payload::<String>::Membership(members);
-    postcard::to_stdvec(&value::Entry::from(&engine::Entry { log_id, payload }))
+    postcard::to_vec(&value::Entry::from(&engine::Entry { log_id, payload }))
 }

@@ -51,10 +51,10 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn check_part<T: std::any::Any + Serialize + DeserializeOwned>(value: &T, expected: &str) {
-    let bytes = postcard::to_stdvec(&Part(value)).unwrap();
+    let bytes = postcard::to_vec(&Part(value)).unwrap();
     assert_eq!(hex(&bytes), expected);
     let decoded: Part<T> = postcard::from_bytes(&bytes).unwrap();
-    assert_eq!(postcard::to_stdvec(&Part(&decoded.0)).unwrap(), bytes);
+    assert_eq!(postcard::to_vec(&Part(&decoded.0)).unwrap(), bytes);
 }
 
 fn check<T: Encode + Decode>(value: &T, expected: &str) {
@@ -89,7 +89,7 @@ fn stored_values_keep_their_bytes() {
         ),
     ] {
         let entry = entry(payload);
-        let bytes = postcard::to_stdvec(&EntryPart::<C, _>::new(&entry)).unwrap();
+        let bytes = postcard::to_vec(&EntryPart::<C, _>::new(&entry)).unwrap();
         assert_eq!(hex(&bytes), expected);
         let decoded: EntryPart<C, EntryOf<C>> = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(decoded.0, entry);

@@ -115,7 +115,7 @@ fn a_voter_without_a_node_is_refused_in_the_formats_of_serde() {
     let members: engine::Membership = postcard::from_bytes(&[1, 1, VOTER, 1, VOTER, 0]).unwrap();
     let whole: engine::Entry<Command<String>> = RaftEntry::new_membership(log_id, members.clone());
     for (kind, encoding) in [(4_u8, Encoding::Postcard), (5, Encoding::Cbor)] {
-        let mut bytes = postcard::to_stdvec(&(Part(&log_id), kind)).unwrap();
+        let mut bytes = postcard::to_vec(&(Part(&log_id), kind)).unwrap();
         entry::write_value(&whole, encoding, usize::MAX, &mut bytes).unwrap();
         assert!(entry::read::<C>(&bytes).is_ok());
         let cause = entry::read::<C>(&with_other_voter(bytes)).unwrap_err();

@@ -8,7 +8,7 @@ use std::{
 };
 
 use openraft::{EntryPayload, Vote, impls, storage::RaftLogStorageExt, vote::RaftLeaderIdExt};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::*;
 use crate::openraft::Types;
@@ -74,22 +74,22 @@ impl Debug for Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().now.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let contents = self.0.lock().unwrap();
         out.copy_from_slice(&contents.now[offset as usize..offset as usize + out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.0.lock().unwrap().now.resize(length as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         while self.0.lock().unwrap().is_stalled {
             thread::sleep(Duration::from_millis(1));
         }
@@ -99,7 +99,7 @@ impl StorageBackend for Disk {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut contents = self.0.lock().unwrap();
         contents.now[offset as usize..offset as usize + data.len()].copy_from_slice(data);
         Ok(())
@@ -260,22 +260,22 @@ async fn all_waiting_operations_receive_a_disk_error_and_later_ones_fail() {
     struct Failing(Disk, Arc<AtomicU64>);
 
     impl StorageBackend for Failing {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             self.0.len()
         }
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             self.0.read(offset, out)
         }
-        fn set_len(&self, length: u64) -> io::Result<()> {
+        fn set_len(&self, length: u64) -> Result<(), BackendError> {
             self.0.set_len(length)
         }
-        fn sync_data(&self) -> io::Result<()> {
+        fn sync_data(&self) -> Result<(), BackendError> {
             if self.1.load(Ordering::Relaxed) == 1 {
-                return Err(io::Error::other("no space left"));
+                return Err(io::Error::other("no space left").into());
             }
             self.0.sync_data()
         }
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             self.0.write(offset, data)
         }
     }

@@ -15,6 +15,7 @@ use super::{
     program::{self, ProgramId, SILENT},
     trace,
 };
+use crate::openraft::format::postcard;
 use crate::{MemberId, Transport, openraft::with_store::Notes, state::lock};
 
 /// The programs of the members, as they were last heard of.
@@ -199,7 +200,7 @@ impl State {
 
     /// Returns whether the table has changed.
     fn encode(&mut self) -> bool {
-        let encoded = postcard::to_stdvec(&self.table).unwrap_or_default();
+        let encoded = postcard::to_vec(&self.table).unwrap_or_default();
         let has_changed = self.encoded != encoded;
         (self.hash, self.encoded) = (program::hash(&encoded), encoded.into());
         has_changed

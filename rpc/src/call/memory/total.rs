@@ -243,7 +243,7 @@ fn take_share(
         let after = before.checked_add(bytes)?;
         (after.checked_add(must_remain)? <= limit).then_some(after)
     };
-    let fits = all.fetch_update(Relaxed, Relaxed, grow).is_ok();
+    let fits = all.try_update(Relaxed, Relaxed, grow).is_ok();
     if !fits {
         own.fetch_sub(bytes, Relaxed);
     }

@@ -28,7 +28,7 @@ impl Reserve {
         let size = (limit / RESERVED_SHARE).min(MAX_RESERVED);
         let one_more = |used| (used < size).then_some(used + 1);
         self.streams.load(SeqCst) >= limit.div_ceil(2)
-            && self.used.fetch_update(SeqCst, SeqCst, one_more).is_ok()
+            && self.used.try_update(SeqCst, SeqCst, one_more).is_ok()
     }
 
     /// Returns a reserved place.

@@ -19,7 +19,7 @@ pub(super) fn write(address: &EndpointAddr) -> String {
     let plain = complete.iter().map(|it| (it.0, it.1, 0, 0));
     let mut bytes = EndpointTicket::new(with_ipv6(address.clone(), plain.clone())).encode_bytes();
     if !plain.eq(complete.iter().copied()) {
-        bytes.extend(postcard::to_stdvec(&complete).expect("postcard encodes all numbers"));
+        bytes.extend(postcard::to_vec(&complete).expect("postcard encodes all numbers"));
     }
     EndpointTicket::KIND.to_owned() + &BASE32_NOPAD.encode(&bytes).to_ascii_lowercase()
 }

@@ -42,7 +42,7 @@ proptest! {
     #[test]
     fn postcard_is_that_of_the_crate(value in wide()) {
         let bytes = encode(&value, Codec::Postcard);
-        prop_assert_eq!(&bytes[..], &postcard::to_stdvec(&value).unwrap()[..]);
+        prop_assert_eq!(&bytes[..], &postcard::to_vec(&value).unwrap()[..]);
         let decoded: Wide = postcard::from_bytes(&bytes).unwrap();
         prop_assert_eq!(decoded, value);
     }

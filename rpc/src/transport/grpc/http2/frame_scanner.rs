@@ -204,9 +204,9 @@ impl FrameScanner {
         }
         let (kind, payload) = self.kept.take().unwrap_or_default();
         if kind == SETTINGS {
-            for mut setting in payload.chunks_exact(6) {
-                if setting.get_u16() == MAX_HEADER_LIST_SIZE {
-                    report(Seen::HeaderLimit(setting.get_u32()));
+            for &[high, low, value @ ..] in payload.as_chunks::<6>().0 {
+                if u16::from_be_bytes([high, low]) == MAX_HEADER_LIST_SIZE {
+                    report(Seen::HeaderLimit(u32::from_be_bytes(value)));
                 }
             }
         } else if let Some((head, debug_data)) = payload.split_at_checked(8) {
