@@ -37,7 +37,7 @@ const CHECKS_AFTER_CHANGE: u32 = 8;
 
 /// Time after a change of this side's network in which this side may be unable to send, even if it receives packets.
 ///
-/// If the new network has no default route, iroh 1.4 sends from the old address for up to six seconds (`PendingNetworkChangeNotify`).
+/// If the new network has no default route, iroh 1.7 sends from the old address for up to six seconds (`PendingNetworkChangeNotify`).
 const SETTLE_TIME: Duration = Duration::from_secs(7);
 
 /// Resolves to the length of the silence when the peer is lost.

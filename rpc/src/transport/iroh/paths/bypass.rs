@@ -2,7 +2,7 @@
 //!
 //! A working relay must come first. On a new path, noq acknowledges the last packets of the abandoned
 //! path again. Their sender takes the outage for a round trip, and waits over three times as long before
-//! it repeats the data that it has sent during the outage (`PathDrained` in noq-proto 1.6).
+//! it repeats the data that it has sent during the outage (`PathDrained` in noq-proto 1.7).
 
 use std::{net::SocketAddr, time::Duration};
 

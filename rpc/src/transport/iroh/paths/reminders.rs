@@ -1,7 +1,7 @@
 //! [`Reminders`]: makes iroh reconsider the paths of a connection.
 //!
 //! iroh opens, selects and closes all paths. But it selects only when a path or a connection is added or
-//! removed, and it tries a lost direct path once a minute (`remote_state.rs` of iroh 1.4).
+//! removed, and it tries a lost direct path once a minute (`remote_state.rs` of iroh 1.7).
 //!
 //! A connection can also lose its path through a working relay. noq acknowledges only on the selected
 //! path, and sends no keep-alives on a path that receives. While only one side selects the relay, that
