@@ -1,6 +1,6 @@
 //! Near and far connections between the same two endpoints.
 
-use blixard_harness::net::{endpoint, soon};
+use blixard_harness::net::soon;
 use blixard_rpc::{
     NetworkConfig, Router, serve,
     transport::iroh::{ALPN, FAR_ALPN, IrohConnector},
@@ -16,7 +16,13 @@ async fn a_peer_is_dialled_after_a_far_connection_to_it() {
         .unwrap();
     let address = server.endpoint().addr();
     for network in [None, Some(NetworkConfig::new())] {
-        let endpoint = endpoint().await;
+        let builder = NetworkConfig::new().endpoint().clear_ip_transports();
+        let endpoint = builder
+            .bind_addr("127.0.0.1:0")
+            .unwrap()
+            .bind()
+            .await
+            .unwrap();
         let options = ConnectOptions::new().with_additional_alpns(vec![FAR_ALPN.to_vec()]);
         let far = endpoint.connect_with_opts(address.clone(), ALPN, options);
         let far = far.await.unwrap().await.unwrap();

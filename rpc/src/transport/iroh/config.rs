@@ -1,11 +1,12 @@
 //! QUIC settings of iroh endpoints.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use iroh::{
     Endpoint, SecretKey,
     endpoint::{
-        BindError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt, presets::Preset,
+        BindError, Builder, QuicTransportConfig, QuicTransportConfigBuilder, VarInt,
+        presets::Preset,
     },
 };
 
@@ -90,6 +91,19 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
         .max_idle_timeout(idle_timeout.try_into().ok())
 }
 
+/// Makes an endpoint dial with the key exchange X25519, whichever features of iroh the program has. It still accepts the others.
+///
+/// A server reads [`FAR_ALPN`] and [`PATIENT_ALPN`] from the first packet of a handshake. iroh shows them only if that packet holds
+/// the whole hello of TLS, and a key of ML-KEM alone fills a packet.
+pub(super) fn with_short_hello(builder: Builder) -> Builder {
+    const X25519: u16 = 0x001d;
+    let mut provider = Arc::unwrap_or_clone(iroh::tls::default_provider());
+    provider
+        .kx_groups
+        .sort_by_key(|group| u16::from(group.name()) != X25519);
+    builder.crypto_provider(Arc::new(provider))
+}
+
 /// Binds an endpoint for calls, with [`transport_config`] and the ALPN of this protocol. Prefer [`serve`](crate::serve) and
 /// [`connect`](crate::connect), which bind their own endpoints.
 ///
@@ -99,7 +113,7 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
 /// # Errors
 /// Fails if the sockets cannot be bound.
 pub async fn bind(preset: impl Preset, key: SecretKey) -> Result<Endpoint, BindError> {
-    without_public_dns(iroh::endpoint::Builder::empty())
+    without_public_dns(Builder::empty())
         .preset(preset)
         .secret_key(key)
         .alpns(vec![ALPN.to_vec()])
