@@ -30,6 +30,11 @@ DEPENDENCIES = [
     *("blixard-raft-transport", "blixard-rpc-build", "blixard-rpc-schema"),
     *("anyhow", "axum", "iroh", "mockall", "openraft", "serde", "serde_json", "tracing"),
 ]
+# The released library does not compile with the current versions of these crates.
+EARLIER_VERSIONS = {
+    "postcard": {"version": "1", "default-features": False, "features": ["use-std"]},
+    "smallvec": {"version": "1"},
+}
 
 Table = dict[str, Any]
 
@@ -61,7 +66,7 @@ def main() -> None:
 
 
 def add_peer(files: dict[str, bytes]) -> list[str]:
-    """Adds the peer with the released library. Their other dependencies are the current ones."""
+    """Adds the peer with the released library. Most other dependencies are the current ones."""
     for name in ("Cargo.toml", "peer.rs"):
         files[f"peer/{name}"] = (HERE / name).read_bytes()
     manifests = {folder: member(files, folder) for folder in ("rpc", "rpc-macros", "peer")}
@@ -69,6 +74,7 @@ def add_peer(files: dict[str, bytes]) -> list[str]:
         dependency = manifests[user]["dependencies"][f"blixard-{used}"]
         del dependency["workspace"]
         dependency |= {"package": f"blixard-{used}-released", "path": f"../{used}"}
+    manifests["rpc"]["dependencies"] |= EARLIER_VERSIONS
     # The workspace no longer has these versions, and the peer does not use them.
     for name in manifests["rpc"]["features"].pop("opentelemetry"):
         del manifests["rpc"]["dependencies"][name.removeprefix("dep:")]

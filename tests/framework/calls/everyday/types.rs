@@ -182,9 +182,14 @@ fn a_value_outside_of_its_type_is_an_error() {
     let value = BTreeMap::from([((1_u8, 1_u8), ()), ((1, 2), ())]);
     check::<Holder<BTreeMap<(u8,), ()>>>(&Holder { value }, "the same key");
     let deep = (0..200).fold(Tree(vec![]), |tree, _| Tree(vec![tree]));
-    let mut value = 'a'..='a';
+    // Only a range that reaches the end of its type keeps its bounds when it is used up.
+    let (mut value, mut empty) = (char::MAX..=char::MAX, 'a'..='a');
     value.next();
+    empty.next();
+    let empty = Holder { value: empty };
     for codec in CODECS {
+        let arrived = decode::<Holder<RangeInclusive<char>>>(codec, encode(&empty, codec));
+        assert!(arrived.unwrap().value.is_empty());
         assert_eq!(
             decode::<Tree>(codec, encode(&deep, codec))
                 .unwrap_err()
