@@ -91,16 +91,15 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
         .max_idle_timeout(idle_timeout.try_into().ok())
 }
 
-/// Makes an endpoint dial with the key exchange X25519, whichever features of iroh the program has. It still accepts the others.
+/// Limits an endpoint to the classical key exchanges, whichever features of iroh the program has.
 ///
 /// A server reads [`FAR_ALPN`] and [`PATIENT_ALPN`] from the first packet of a handshake. iroh shows them only if that packet holds
-/// the whole hello of TLS, and a key of ML-KEM alone fills a packet.
+/// the whole hello of TLS, and rustls always sends a key of ML-KEM if it has that exchange. Such a key alone fills a packet.
 pub(super) fn with_short_hello(builder: Builder) -> Builder {
-    const X25519: u16 = 0x001d;
-    let mut provider = Arc::unwrap_or_clone(iroh::tls::default_provider());
+    let mut provider = rustls::crypto::CryptoProvider::clone(&iroh::tls::default_provider());
     provider
         .kx_groups
-        .sort_by_key(|group| u16::from(group.name()) != X25519);
+        .retain(|group| !group.name().post_quantum_secure());
     builder.crypto_provider(Arc::new(provider))
 }
 
