@@ -149,7 +149,8 @@ async fn a_new_daemon_reports_what_ended_meanwhile() {
             .processes()
             .contains(&(vm.process.unwrap().pid as i32))
     );
-    assert_eq!(node.folder.processes().len(), 1);
+    // A machine is reported as failed before its process has ended.
+    super::reads::until(|| node.folder.processes().len() == 1).await;
 }
 
 #[tokio::test]

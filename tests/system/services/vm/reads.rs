@@ -46,7 +46,7 @@ fn program(folder: &Folder, script: &str) -> PathBuf {
 
 /// Waits until the condition holds.
 #[track_caller]
-fn until(holds: impl Fn() -> bool) -> impl Future<Output = ()> {
+pub(super) fn until(holds: impl Fn() -> bool) -> impl Future<Output = ()> {
     let caller = std::panic::Location::caller();
     async move {
         let held = async {
