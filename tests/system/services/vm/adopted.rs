@@ -144,13 +144,10 @@ async fn a_new_daemon_reports_what_ended_meanwhile() {
     // A third daemon finds the remaining machine unchanged.
     let node = node.reopened().await;
     let vm = until(&node.vms, "again", VmState::Running).await;
-    assert!(
-        node.folder
-            .processes()
-            .contains(&(vm.process.unwrap().pid as i32))
-    );
+    let pid = vm.process.unwrap().pid as i32;
+    assert!(node.folder.processes().contains(&pid));
     // A machine is reported as failed before its process has ended.
-    super::reads::until(|| node.folder.processes().len() == 1).await;
+    super::reads::until(|| node.folder.processes() == [pid]).await;
 }
 
 #[tokio::test]
