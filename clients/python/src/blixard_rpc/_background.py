@@ -12,9 +12,10 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Future
 
 from iroh import iroh_ffi
+
+from ._loop import EventLoop
 
 # Limit for the wait until channels are closed. A finalizer can hold up the thread for any time.
 CLOSE_SECONDS = 10.0
@@ -34,9 +35,9 @@ def event_loop() -> asyncio.AbstractEventLoop:
     check(obstacle())
     with _lock:
         if _loop is None:
-            started: Future[asyncio.AbstractEventLoop] = Future()
-            threading.Thread(target=_run, args=[started], name="blixard-rpc", daemon=True).start()
-            _loop, _process = started.result(), os.getpid()
+            loop = EventLoop()  # type: ignore[abstract]
+            threading.Thread(target=loop.run_forever, name="blixard-rpc", daemon=True).start()
+            _loop, _process = loop, os.getpid()
             _exempt_from_global_loop(_loop)
             atexit.register(id, _Exit())
         return _loop
@@ -103,17 +104,6 @@ class _Exit:
             _exiting_thread = threading.get_native_id()
             with contextlib.suppress(TimeoutError):
                 asyncio.run_coroutine_threadsafe(_close_all(), _loop).result(CLOSE_SECONDS)
-
-
-def _run(started: Future[asyncio.AbstractEventLoop]) -> None:
-    try:
-        # A selector of gevent works only in the thread that has created it.
-        loop = asyncio.new_event_loop()
-    except Exception as error:
-        started.set_exception(error)
-    else:
-        started.set_result(loop)
-        loop.run_forever()
 
 
 async def _close_all() -> None:
