@@ -1,6 +1,7 @@
 """Sizes, concurrent calls and backpressure."""
 
 import itertools
+import random
 import time
 
 import pytest
@@ -13,6 +14,14 @@ MIB = 1 << 20
 def test_sizes_around_the_largest_frame_of_a_lane(stub):
     for size in range(65_505, 65_540):
         assert len(stub.Unary(Note(data=bytes(size))).data) == size
+
+
+def test_sizes_around_the_largest_read_and_write(stub) -> None:
+    data = random.Random(0).randbytes(MIB)
+    notes = [Note(data=data[:size]) for size in range(MIB // 4 - 100, MIB // 4 + 1)]
+    assert all(stub.Unary(note) == note for note in notes)
+    notes += Note(), Note(data=data), Note(data=b"a")
+    assert list(stub.Chat(iter(notes))) == notes
 
 
 def test_message_limit(connect, ticket, stub):

@@ -104,9 +104,9 @@ async def _send(call: CallState, stream: Stream, id: bytes, head: bytes) -> None
                 is_last, messages = True, [call.request]
             parts += frames.encode_messages(id, messages)
             if is_last:
-                await stream.write(b"".join([*parts, frames.encode(Kind.STREAM_END, id)]))
+                await stream.write(*parts, frames.encode(Kind.STREAM_END, id))
                 return
-            await stream.write(b"".join(parts))
+            await stream.write(*parts)
             parts.clear()
             await call.monitor.wait(lambda: call.requests or call.half_closed)
 

@@ -53,7 +53,7 @@ class Lane:
         while await self._has_unsent.wait():
             self._has_unsent.clear()
             batch, self._unsent = self._unsent, {}
-            await stream.write(b"".join(batch.values()))
+            await stream.write(*batch.values())
 
     def _queue(self, kind: Kind, id: bytes, payload: bytes) -> None:
         self._unsent[id] = frames.encode(kind, id, payload)

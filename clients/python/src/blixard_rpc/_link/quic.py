@@ -9,10 +9,11 @@ removes them from tracebacks.
 import asyncio
 import contextlib
 import enum
+import io
 import re
 import traceback
 import types
-from collections.abc import Awaitable, Coroutine, Generator
+from collections.abc import Awaitable, Coroutine, Generator, Iterable, Iterator
 from typing import Any, TypeVar, cast
 
 import iroh
@@ -26,6 +27,9 @@ T = TypeVar("T")
 ALPN = b"blixard-rpc/1"
 _STREAM_CANCELLED = 1
 _ONE_WAY_STREAMS = 1024
+# Limit for one read or write. The bindings copy the data several times. Copies of this size reuse
+# their memory, while the system would have to map new pages for each copy of a large message.
+_PIECE_BYTES = 256 << 10
 
 
 class Close(enum.IntEnum):
@@ -61,8 +65,10 @@ class Stream:
     async def set_priority(self, priority: int) -> None:
         await guarded(_open(self._send).set_priority(priority))
 
-    async def write(self, data: bytes) -> None:
-        await guarded(_open(self._send).write_all(data))
+    async def write(self, *parts: bytes) -> None:
+        """Writes the concatenation of the parts."""
+        for piece in _pieces(parts):
+            await guarded(_open(self._send).write_all(piece))
 
     async def read(self, limits: Limits | None = None) -> Frame:
         """Returns the next frame. The end of the stream raises `Unavailable`."""
@@ -89,14 +95,21 @@ class Stream:
             self.release()
 
     async def _take(self, size: int) -> bytes:
-        while (missing := self._at + size - len(self._buffer)) > 0:
+        """Returns the next `size` bytes, or fewer at the end of the stream."""
+        start = self._at
+        self._at += size
+        if self._at <= len(self._buffer):
+            return self._buffer[start : self._at]
+        taken = io.BytesIO()
+        missing = size - taken.write(self._buffer[start:])
+        while missing:
             if missing > FRAME_BYTES:
-                more = await acquire(_open(self._recv).read_exact(missing))
+                more = await acquire(_open(self._recv).read_exact(min(missing, _PIECE_BYTES)))
             elif not (more := await acquire(_open(self._recv).read(FRAME_BYTES))):
                 break
-            self._buffer, self._at = self._buffer[self._at :] + more, 0
-        self._at += size
-        return self._buffer[self._at - size : self._at]
+            self._buffer, self._at = more, taken.write(more[:missing])
+            missing -= self._at
+        return taken.getvalue()
 
 
 class Quic:
@@ -180,6 +193,20 @@ def _drive(operation: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         raise
     finally:
         operation.close()
+
+
+def _pieces(parts: Iterable[bytes | memoryview]) -> Iterator[bytes]:
+    """Joins small parts and splits large ones, into pieces of up to `_PIECE_BYTES`."""
+    piece: list[bytes | memoryview] = []
+    room = _PIECE_BYTES
+    for part in parts:
+        while len(part) > room:
+            view = memoryview(part)
+            yield b"".join([*piece, view[:room]])
+            piece, part, room = [], view[room:], _PIECE_BYTES
+        piece.append(part)
+        room -= len(part)
+    yield b"".join(piece)
 
 
 def _open(handle: T | None) -> T:
