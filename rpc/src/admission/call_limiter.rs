@@ -14,9 +14,12 @@
 //! - The semaphore itself only promises acquire and release ordering. On some processors both sides may therefore miss the permit in the
 //!   second case. The place then stays reserved until the next call waits, which receives the permit immediately.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::SeqCst},
+use std::{
+    mem::DropGuard,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
 };
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -167,8 +170,13 @@ impl CallLimiter {
     }
 
     async fn wait(&self) -> Result<(), Closed> {
+        // Counts the waiting call until the guard is dropped.
+        self.waiting.fetch_add(1, SeqCst);
         // Dropped after the future of `acquire`, which returns a permit that it has already received.
-        let _waiting = Waiting::new(self);
+        let _waiting = DropGuard::new(self, |places| {
+            places.waiting.fetch_sub(1, SeqCst);
+            places.reclaim();
+        });
         if self.take() {
             return Ok(());
         }
@@ -190,23 +198,6 @@ impl LimiterPermit {
 impl Drop for LimiterPermit {
     fn drop(&mut self) {
         self.0.leave();
-    }
-}
-
-/// Counts a waiting call until it is dropped.
-struct Waiting<'a>(&'a CallLimiter);
-
-impl<'a> Waiting<'a> {
-    fn new(places: &'a CallLimiter) -> Self {
-        places.waiting.fetch_add(1, SeqCst);
-        Self(places)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, SeqCst);
-        self.0.reclaim();
     }
 }
 

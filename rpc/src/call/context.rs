@@ -4,15 +4,12 @@ use std::{
     any::Any,
     borrow::Cow,
     fmt,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 
 use super::{CallState, Compression, Extensions, Method, Peer, Request, Shutdown};
 use crate::{
@@ -64,8 +61,7 @@ struct Inner {
     compression: Option<Arc<Compression>>,
     extensions: Extensions,
     state: CallState,
-    ended: AtomicBool,
-    on_end: Notify,
+    ended: SetOnce<()>,
     /// Each is `None` once it was sent.
     headers: Mutex<Option<Metadata>>,
     trailers: Mutex<Option<Metadata>>,
@@ -103,8 +99,7 @@ impl Context {
             compression: request.compression.take(),
             extensions: std::mem::take(&mut request.extensions),
             state: std::mem::take(&mut request.state),
-            ended: AtomicBool::new(false),
-            on_end: Notify::new(),
+            ended: SetOnce::new(),
             headers: Mutex::new(Some(Metadata::new())),
             trailers: Mutex::new(Some(Metadata::new())),
         }))
@@ -203,7 +198,7 @@ impl Context {
     /// Returns whether the call has ended: it was answered, it was cancelled by its caller, or its deadline has passed.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        self.0.ended.load(Ordering::Acquire)
+        self.0.ended.initialized()
     }
 
     /// Completes when the call has ended. Useful for work that a handler has handed over to another task.
@@ -211,12 +206,7 @@ impl Context {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn cancelled(&self) {
-        let notified = self.0.on_end.notified();
-        tokio::pin!(notified);
-        notified.as_mut().enable();
-        if !self.is_cancelled() {
-            notified.await;
-        }
+        self.0.ended.wait().await;
     }
 
     /// Returns whether the server has begun to shut down. The call can continue for the grace period.
@@ -330,7 +320,7 @@ impl Context {
         append: impl FnOnce(&mut Metadata) -> Result<(), InvalidMetadata>,
     ) -> Result<(), InvalidMetadata> {
         match &mut *lock(block) {
-            Some(metadata) if !self.0.ended.load(Ordering::Acquire) => append(metadata),
+            Some(metadata) if !self.0.ended.initialized() => append(metadata),
             _ => Err(InvalidMetadata::Late),
         }
     }
@@ -349,8 +339,7 @@ impl Context {
 
     /// Marks the call as ended, and wakes all tasks that wait in [`cancelled`](Self::cancelled).
     pub(crate) fn end(&self) {
-        self.0.ended.store(true, Ordering::Release);
-        self.0.on_end.notify_waiters();
+        let _ = self.0.ended.set(());
     }
 }
 

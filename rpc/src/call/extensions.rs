@@ -39,19 +39,16 @@ impl Extensions {
     /// Returns the types of the values, beginning with the last one.
     #[cfg(feature = "grpc")]
     pub(crate) fn type_names(&self) -> impl Iterator<Item = &'static str> {
-        std::iter::successors(self.0.as_deref(), |it| it.before.0.as_deref())
-            .map(|it| it.value.type_name())
+        self.entries().map(|it| it.value.type_name())
     }
 
     pub(crate) fn get<T: Any>(&self) -> Option<&T> {
-        let mut entry = self.0.as_deref();
-        while let Some(Entry { value, before }) = entry {
-            if let Some(value) = (value as &dyn Any).downcast_ref() {
-                return Some(value);
-            }
-            entry = before.0.as_deref();
-        }
-        None
+        self.entries()
+            .find_map(|it| (&it.value as &dyn Any).downcast_ref())
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry<dyn Extension>> {
+        std::iter::successors(self.0.as_deref(), |it| it.before.0.as_deref())
     }
 }
 

@@ -1,7 +1,6 @@
 //! [`Hook`]: an asynchronous function of the program that decides about a new connection.
 
 use std::{
-    fmt,
     future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
@@ -45,11 +44,5 @@ impl<T: Clone + Send + 'static> Hook<T> {
 
     pub(crate) fn run(&self, connection: T) -> Verdict {
         self.0(connection)
-    }
-}
-
-impl<T> fmt::Debug for Hook<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hook")
     }
 }

@@ -108,11 +108,7 @@ impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory => f.write_str("memory"),
-            Self::Key(key) => key
-                .as_chunks()
-                .0
-                .iter()
-                .try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half))),
+            Self::Key(key) => data_encoding::HEXLOWER.encode_write(key, f),
             Self::Certificate(certificate) => certificate.fmt(f),
             Self::Address(address) => address.fmt(f),
             Self::Local { user, process } => match (user, process) {

@@ -50,10 +50,7 @@ impl Deadline {
         let after = |duration| Instant::now().checked_add(duration);
         let deadline = deadline.or_else(|| self.default.and_then(after));
         let latest = self.longest.and_then(after);
-        match (deadline, latest) {
-            (Some(deadline), Some(latest)) => Some(deadline.min(latest)),
-            (deadline, latest) => deadline.or(latest),
-        }
+        deadline.into_iter().chain(latest).min()
     }
 }
 

@@ -1,6 +1,7 @@
 //! [`Limit`]: limits the number of concurrent calls and the number of waiting calls.
 
 use std::{
+    mem::DropGuard,
     pin::pin,
     sync::{
         Arc,
@@ -76,7 +77,7 @@ impl Limit {
     ) -> Result<LimiterPermit> {
         let places = &self.0.places;
         if !places.try_enter() && !places.try_enter_spare() {
-            let _queued = QueuePlace::take(&self.0, method.path())?;
+            let _queued = self.0.queue_place(method.path())?;
             let mut expiry = Expiry::new(method.clone(), Side::Queue, deadline, None)?;
             let entered = async {
                 places.enter().await.expect("the places are never closed");
@@ -91,28 +92,18 @@ impl Limit {
     }
 }
 
-/// A place in the queue, which is released when dropped.
-struct QueuePlace<'a>(&'a State);
-
-impl<'a> QueuePlace<'a> {
-    fn take(state: &'a State, path: &str) -> Result<Self> {
-        let place = Self(state);
-        if state.waiting.fetch_add(1, Ordering::Relaxed) < state.queue {
+impl State {
+    /// Takes a place in the queue, which is released when dropped.
+    fn queue_place(&self, path: &str) -> Result<impl Send> {
+        let place = DropGuard::new(&self.waiting, |it| _ = it.fetch_sub(1, Ordering::Relaxed));
+        let (name, max, queue) = (self.name, self.max, self.queue);
+        if self.waiting.fetch_add(1, Ordering::Relaxed) < queue {
             return Ok(place);
         }
-        let State {
-            name, max, queue, ..
-        } = state;
         Err(Status::resource_exhausted(format!(
             "{path}: the limit {name:?} is met, {max} calls run and {queue} wait; try again later"
         ))
         .with_not_accepted())
-    }
-}
-
-impl Drop for QueuePlace<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -51,19 +51,7 @@ impl Family<'_> {
     }
 
     fn begin<'a>(out: &'a mut String, name: &'a str, kind: &str, help: &str) -> Family<'a> {
-        for part in [
-            "# HELP ",
-            name,
-            " ",
-            help,
-            "\n# TYPE ",
-            name,
-            " ",
-            kind,
-            "\n",
-        ] {
-            out.push_str(part);
-        }
+        out.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         Family { out, name }
     }
 

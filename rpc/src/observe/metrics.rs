@@ -116,7 +116,7 @@ impl MethodMetrics {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
         self.ended[code as usize].fetch_add(1, Ordering::Relaxed);
         let seconds = took.as_secs_f64();
-        let bucket = BUCKETS.iter().take_while(|(le, _)| *le < seconds).count();
+        let bucket = BUCKETS.iter().take_while(|le| **le < seconds).count();
         self.durations[bucket].fetch_add(1, Ordering::Relaxed);
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.duration_sum_us.fetch_add(us, Ordering::Relaxed);
@@ -177,7 +177,7 @@ fn write_durations(
 ) {
     let [side, service, method] = labels(side, service, method);
     let mut count = 0;
-    let ends = BUCKETS.iter().map(|(_, label)| *label).chain(["+Inf"]);
+    let ends = BUCKETS.iter().map(f64::to_string).chain(["+Inf".into()]);
     for (bucket, le) in metrics.durations.iter().zip(ends) {
         // In the text format, each bucket includes all shorter calls.
         count += bucket.load(Ordering::Relaxed);
@@ -212,24 +212,10 @@ const BYTE_COUNTS: [(&str, &str, Count); 2] = [
     ),
 ];
 
-/// Upper bounds of the buckets, in seconds and as text.
-const BUCKETS: [(f64, &str); 16] = [
-    (0.0001, "0.0001"),
-    (0.00025, "0.00025"),
-    (0.0005, "0.0005"),
-    (0.001, "0.001"),
-    (0.0025, "0.0025"),
-    (0.005, "0.005"),
-    (0.01, "0.01"),
-    (0.025, "0.025"),
-    (0.05, "0.05"),
-    (0.1, "0.1"),
-    (0.25, "0.25"),
-    (0.5, "0.5"),
-    (1.0, "1"),
-    (2.5, "2.5"),
-    (5.0, "5"),
-    (10.0, "10"),
+/// Upper bounds of the buckets, in seconds.
+const BUCKETS: [f64; 16] = [
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    5.0, 10.0,
 ];
 
 #[cfg(test)]

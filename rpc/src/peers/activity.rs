@@ -65,10 +65,7 @@ impl Activity {
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        lock(&self.meter)
-            .as_ref()
-            .map(|read| read())
-            .unwrap_or_default()
+        lock(&self.meter).as_ref().map_or_default(|read| read())
     }
 
     /// Returns the calls in flight with their slots.

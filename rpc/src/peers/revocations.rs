@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::{
     call::{Certificate, Peer},
-    platform::{StateFile, lock},
+    platform::{StateFile, lock, until},
     status::{OneLine, Result, Status},
     text::warn,
 };
@@ -77,14 +77,7 @@ impl Revocations {
 
     /// Waits until the peer is revoked.
     pub(super) async fn revoked(&self, peer: &Peer) -> Status {
-        loop {
-            // Created before the check, so that it receives the notification of a later revocation.
-            let changed = self.on_revoked.notified();
-            if let Some(refusal) = self.of(peer) {
-                return refusal;
-            }
-            changed.await;
-        }
+        until(&self.on_revoked, || self.of(peer)).await
     }
 
     #[cfg(feature = "grpc-tls")]

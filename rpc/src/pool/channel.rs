@@ -382,7 +382,12 @@ impl<C: Connect> Terminal for PooledChannel<C> {
             self.target.is_closed.store(true, Ordering::SeqCst);
             let entries = self.target.all_entries();
             let closed = join_all(entries.iter().map(|entry| entry.close())).await;
-            closed.into_iter().collect()
+            let closed: Result<()> = closed.into_iter().collect();
+            let hooks = self.target.events.hooks.get();
+            match hooks.and_then(|it| it.on_close.as_ref()) {
+                Some(hook) => closed.and(hook.run(()).await),
+                None => closed,
+            }
         })
     }
 

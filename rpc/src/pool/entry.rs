@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::{
     error::Error as _,
     future::pending,
+    mem::DropGuard,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -72,7 +73,7 @@ struct State<K> {
 }
 
 /// Events of all entries of one channel.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Events {
     pub(super) destination: Destination,
     /// Whether the channel is a group that has a choice.
@@ -476,10 +477,13 @@ async fn dial_and_watch<C: Connect>(
     attempt: u64,
     retries: Retries,
 ) -> Option<Duration> {
-    let fail_on_drop = FailOnDrop {
-        entry: entry.clone(),
-        attempt,
-    };
+    // Reports a failed attempt when dropped, so that no call waits forever if the connector panics.
+    let fail_on_drop = DropGuard::new(&entry, |entry| {
+        if let Some(entry) = entry.upgrade() {
+            let reason = Status::internal("the attempt to connect broke off");
+            entry.dialled(attempt, Err(reason), None);
+        }
+    });
     let limit = config.connect_timeout;
     let events = Arc::clone(&entry.upgrade()?.events);
     let (hooks, mut login) = (events.hooks.get().filter(|it| it.login.is_some()), None);
@@ -544,7 +548,7 @@ async fn dial_and_watch<C: Connect>(
         tracing::debug!(?peer, attempt, reason = %OneLine(&reason), "the attempt to connect failed");
     }
     let connection = result.as_ref().ok().cloned();
-    fail_on_drop.disarm();
+    DropGuard::dismiss(fail_on_drop);
     let open = entry.upgrade()?;
     let is_current = open.dialled(attempt, result, login);
     drop(open);
@@ -681,29 +685,6 @@ impl<C: Connect> Monitored for Member<'_, C> {
 
 /// Pause between the attempts to reach a server that restarts.
 const RESTART_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Reports a failed attempt when dropped, so that no call waits forever if the connector panics.
-struct FailOnDrop<C: Connect> {
-    entry: Weak<Entry<C>>,
-    attempt: u64,
-}
-
-impl<C: Connect> FailOnDrop<C> {
-    /// Drops the guard without a report. `mem::forget` would be wrong here: the weak reference would keep the memory of the entry
-    /// allocated.
-    fn disarm(mut self) {
-        self.entry = Weak::new();
-    }
-}
-
-impl<C: Connect> Drop for FailOnDrop<C> {
-    fn drop(&mut self) {
-        if let Some(entry) = self.entry.upgrade() {
-            let reason = Status::internal("the attempt to connect broke off");
-            entry.dialled(self.attempt, Err(reason), None);
-        }
-    }
-}
 
 /// A connection that is in use by a call. The connection does not count as idle until the lease is dropped.
 pub(super) struct Lease<C: Connect> {

@@ -24,6 +24,8 @@ pub(crate) struct Hooks {
     pub(crate) login: Option<Hook<Channel>>,
     /// Puts the limits and the layers of the channel around a connection.
     pub(crate) layers: Box<dyn Fn(Channel) -> Channel + Send + Sync>,
+    /// Runs after the channel has closed its connections.
+    pub(crate) on_close: Option<Hook<()>>,
 }
 
 impl Hooks {
@@ -68,12 +70,6 @@ impl Hooks {
             why.message()
         );
         Err(Status::new(why.code(), message).with_source(why))
-    }
-}
-
-impl fmt::Debug for Hooks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hooks").finish_non_exhaustive()
     }
 }
 
@@ -135,8 +131,10 @@ impl Lent {
             .clone()
             .ok_or_else(|| ended().with_not_accepted())
     }
+}
 
-    async fn call(self, request: Request) -> Result<Response> {
+impl Dispatch for Lent {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
         let call = self
             .0
             .ended
@@ -162,12 +160,6 @@ impl Lent {
             });
         }
         Ok(response)
-    }
-}
-
-impl Dispatch for Lent {
-    async fn dispatch(&self, request: Request) -> Result<Response> {
-        self.clone().call(request).await
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 //! [`Target`]: the connections of one channel. A peer has one connection, or one connection to each address of its name.
 
 use std::{
-    mem,
+    mem::{self, DropGuard},
     pin::pin,
     sync::{
         Arc, Mutex, Weak,
@@ -585,7 +585,12 @@ impl<C: Connect> Target<C> {
     /// Looks up the name in a separate task. The caller has already set the state to [`LookUp::Running`].
     fn look_up(self: &Arc<Self>) {
         self.destination.publish(None);
-        let fail_on_drop = FailOnDrop(Arc::downgrade(self));
+        // Reports a failed lookup when dropped, so that no call waits forever if the connector panics.
+        let fail_on_drop = DropGuard::new(Arc::downgrade(self), |target| {
+            if let Some(target) = target.upgrade() {
+                target.lookup_finished(Err(Status::internal("the look-up broke off")));
+            }
+        });
         let (connect, peer) = (Arc::clone(&self.connect), self.peer.clone());
         let limit = self.config.connect_timeout;
         spawn(async move {
@@ -598,7 +603,9 @@ impl<C: Connect> Target<C> {
                 }),
                 None => Ok(vec![peer]),
             };
-            fail_on_drop.finish(found);
+            if let Some(target) = DropGuard::dismiss(fail_on_drop).upgrade() {
+                target.lookup_finished(found);
+            }
         });
     }
 
@@ -724,25 +731,6 @@ fn choose<C: Connect>(entries: &[Arc<Entry<C>>], now: Instant) -> (Option<&Arc<E
                 .filter_map(|entry| Some((entry.load(now)?, entry)));
             let least = open.min_by_key(|(calls, _)| *calls);
             (least.map(|(_, entry)| entry), false)
-        }
-    }
-}
-
-/// Reports a failed lookup when dropped, so that no call waits forever if the connector panics.
-struct FailOnDrop<C: Connect>(Weak<Target<C>>);
-
-impl<C: Connect> FailOnDrop<C> {
-    fn finish(mut self, found: Result<Vec<C::Peer>>) {
-        if let Some(target) = mem::take(&mut self.0).upgrade() {
-            target.lookup_finished(found);
-        }
-    }
-}
-
-impl<C: Connect> Drop for FailOnDrop<C> {
-    fn drop(&mut self) {
-        if let Some(target) = self.0.upgrade() {
-            target.lookup_finished(Err(Status::internal("the look-up broke off")));
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::call::Part;
 use crate::{
     call::{Batch, Body, Response},
     dispatch::BoxFuture,
+    platform::requeue,
     status::Result,
 };
 
@@ -52,15 +53,7 @@ pub(super) async fn first_item(opened: &Notify, mut response: Response) -> Resul
     }
     opened.notify_one();
     // The caller must get its stream first, so that an error of the stream never becomes an error of the call.
-    let mut has_yielded = false;
-    std::future::poll_fn(|cx| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    requeue().await;
     let first = response
         .body
         .next()

@@ -75,14 +75,9 @@ impl Carry {
         Self::Both(Prefer::Adaptive),
     ];
 
-    const fn number(self) -> u8 {
-        match self {
-            Self::Iroh => 0,
-            Self::Grpc => 1,
-            Self::Both(Prefer::Iroh) => 2,
-            Self::Both(Prefer::Grpc) => 3,
-            Self::Both(Prefer::Adaptive) => 4,
-        }
+    fn number(self) -> u8 {
+        let position = Self::ALL.iter().position(|it| *it == self);
+        position.expect("`ALL` has every value") as u8
     }
 }
 

@@ -42,10 +42,7 @@ impl Transport {
 
     /// Returns the index of this transport in arrays with one element per transport.
     pub(super) const fn index(self) -> usize {
-        match self {
-            Self::Iroh => 0,
-            Self::Grpc => 1,
-        }
+        self as usize
     }
 }
 

@@ -9,7 +9,6 @@ use crate::{
     method::MethodDescriptor,
     observe,
     peers::{Activity, Session},
-    proto::outline::Surplus,
     status::{Result, Status},
 };
 
@@ -36,19 +35,20 @@ pub(super) fn check(
         Verdict::Unknown => return Err(Declared::ask(method.path, claim)),
         Verdict::Conflicts(reason) => Reporter::new(request, method).conflict(&reason),
         Verdict::Extends(surplus) if request.codec == Codec::Protobuf => {
-            let screen = Screen {
-                surplus,
-                own,
-                reporter: Reporter::new(request, method),
+            let reporter = Reporter::new(request, method);
+            // Refuses the messages in which a field is set that only the client has.
+            let screen = move |message: &[u8]| {
+                let found = surplus.find(&own.outline, message)?;
+                found.map_or(Ok(()), |reason| reporter.conflict(&reason))
             };
             if let Some(message) = request.body.as_one() {
-                screen.check(message)
+                screen(message)
             } else {
                 let mut body = mem::replace(&mut request.body, Body::empty());
                 request.body = Body::from_fn(move |cx, _| {
                     body.poll_next(cx).map(|next| {
                         Part::of(next.map(|message| {
-                            message.and_then(|message| screen.check(&message).map(|()| message))
+                            message.and_then(|message| screen(&message).map(|()| message))
                         }))
                     })
                 });
@@ -101,19 +101,5 @@ impl Reporter {
             "{path}: the schemas of the client and the server conflict: {reason}; `tolerate_schema_conflicts` on \
              the server runs such calls anyway"
         )))
-    }
-}
-
-/// Refuses the messages in which a field is set that only the client has.
-struct Screen {
-    surplus: Arc<Surplus>,
-    own: &'static Declared,
-    reporter: Reporter,
-}
-
-impl Screen {
-    fn check(&self, message: &[u8]) -> Result<()> {
-        let found = self.surplus.find(&self.own.outline, message)?;
-        found.map_or(Ok(()), |reason| self.reporter.conflict(&reason))
     }
 }

@@ -98,11 +98,7 @@ pub(super) fn not_a_path(path: &str) -> Status {
 
 /// Truncates a name that a peer has sent.
 fn shortened(name: &str) -> &str {
-    let mut end = name.len().min(MAX_ECHO_BYTES);
-    while !name.is_char_boundary(end) {
-        end -= 1;
-    }
-    &name[..end]
+    &name[..name.floor_char_boundary(MAX_ECHO_BYTES)]
 }
 
 /// Maximum number of bytes of a peer's name that a status quotes.

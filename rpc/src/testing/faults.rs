@@ -3,12 +3,11 @@
 use std::{
     fmt,
     ops::RangeInclusive,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
-    task::{Context, Poll},
+    task::Poll,
     time::Duration,
 };
 
@@ -17,7 +16,7 @@ use crate::platform::sleep;
 use fastrand::Rng;
 
 use crate::{
-    call::{Body, BodyStream, Request, Response},
+    call::{Body, Request, Response},
     dispatch::{Dispatch, Layer},
     status::{Result, Status},
 };
@@ -214,13 +213,13 @@ impl<D: Dispatch> Dispatch for Faulty<D> {
         }
         let is_cut = Arc::new(AtomicBool::new(false));
         let cut = |body: Body, status: Status| match faults.cut_after {
-            Some(left) if body.is_stream() => Body::stream(CutStream {
+            Some(left) if body.is_stream() => cut_stream(
                 body,
                 left,
                 status,
-                is_cut: Arc::clone(&is_cut),
-                counters: Arc::clone(counters),
-            }),
+                Arc::clone(&is_cut),
+                Arc::clone(counters),
+            ),
             _ => body,
         };
         request.body = cut(request.body, Status::cancelled("the caller is gone"));
@@ -267,30 +266,27 @@ impl CallFaults {
     }
 }
 
-/// A stream that fails after a number of messages, or as soon as the other direction of its call was cut.
-struct CutStream {
-    body: Body,
-    left: u64,
+/// Returns a stream that fails after `left` messages, or as soon as the other direction of its call was cut.
+fn cut_stream(
+    mut body: Body,
+    mut left: u64,
     status: Status,
     is_cut: Arc<AtomicBool>,
     counters: Arc<Counters>,
-}
-
-impl BodyStream for CutStream {
-    fn poll_part(mut self: Pin<&mut Self>, cx: &mut Context<'_>, _: Amount) -> Poll<Result<Part>> {
-        let this = &mut *self;
-        if this.left > 0 && !this.is_cut.load(Ordering::Relaxed) {
-            let polled = this.body.poll_part(cx, Amount::One);
+) -> Body {
+    Body::from_fn(move |cx, _| {
+        if left > 0 && !is_cut.load(Ordering::Relaxed) {
+            let polled = body.poll_part(cx, Amount::One);
             // The other direction may have been cut while the body was polled.
-            if !this.is_cut.load(Ordering::Relaxed) {
-                this.left -= u64::from(matches!(polled, Poll::Ready(Ok(Part::Messages(_)))));
+            if !is_cut.load(Ordering::Relaxed) {
+                left -= u64::from(matches!(polled, Poll::Ready(Ok(Part::Messages(_)))));
                 return polled;
             }
         }
-        this.is_cut.store(true, Ordering::Relaxed);
-        Faults::count(&this.counters.cut);
-        Poll::Ready(Err(this.status.clone()))
-    }
+        is_cut.store(true, Ordering::Relaxed);
+        Faults::count(&counters.cut);
+        Poll::Ready(Err(status.clone()))
+    })
 }
 
 /// Returns the random numbers of one call, which depend only on `seed` and `call`.

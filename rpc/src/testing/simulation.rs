@@ -305,12 +305,7 @@ impl Host {
     #[doc(hidden)]
     #[must_use]
     pub fn iroh_connector(&self) -> impl crate::dispatch::Connect<Peer = IrohPeer> + Clone + use<> {
-        SimulatedConnector {
-            process: self.process(),
-            key: self.key().public(),
-            liveness: crate::link::LivenessConfig::default(),
-            offer: None,
-        }
+        SimulatedConnector::new(self.process(), self.key().public(), None)
     }
 
     /// Kills the process, like SIGKILL. Its tasks end and its ports close. The host can then run a new

@@ -1,6 +1,6 @@
 //! [`Decoding`]: the memory of a decoded message.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, mem::DropGuard};
 
 use super::charge::Charge;
 use crate::{
@@ -64,9 +64,16 @@ impl Decoding {
         let Some(payer) = payer else {
             return decode();
         };
-        let paying = Paying::begin(payer);
+        take_excess();
+        PAYER.set(Some(payer));
+        // Lets the decoders on this thread charge the caller before they allocate. Dropping the guard ends that, also after a panic.
+        set_reserve(Some(reserve));
+        let _paying = DropGuard::new((), |()| {
+            set_reserve(None);
+            PAYER.set(None);
+        });
         let decoded = decode()?;
-        self.charge = paying.end()?;
+        self.charge = settle()?;
         Ok(decoded)
     }
 }
@@ -79,40 +86,22 @@ thread_local! {
     static PAYER: RefCell<Option<Charge>> = const { RefCell::new(None) };
 }
 
-/// Lets the decoders on this thread charge a caller before they allocate. Dropping the value ends that, also after a panic.
-struct Paying;
-
-impl Paying {
-    fn begin(payer: Charge) -> Self {
-        take_excess();
-        PAYER.set(Some(payer));
-        set_reserve(Some(Self::reserve));
-        Self
-    }
-
-    fn reserve(bytes: usize) -> Result<(), String> {
-        PAYER.with_borrow_mut(|payer| match payer {
-            Some(payer) => payer
-                .set(payer.bytes().saturating_add(bytes))
-                .map_err(|status| status.message().to_owned()),
-            None => Ok(()),
-        })
-    }
-
-    /// Returns the charge for the memory that the value really uses.
-    fn end(self) -> Result<Option<Box<Charge>>> {
-        let excess_bytes = take_excess();
-        let Some(mut payer) = PAYER.take().filter(|_| excess_bytes > 0) else {
-            return Ok(None);
-        };
-        payer.set(excess_bytes)?;
-        Ok(Some(Box::new(payer)))
-    }
+/// Charges the caller whose request this thread decodes.
+fn reserve(bytes: usize) -> Result<(), String> {
+    PAYER.with_borrow_mut(|payer| match payer {
+        Some(payer) => payer
+            .set(payer.bytes().saturating_add(bytes))
+            .map_err(|status| status.message().to_owned()),
+        None => Ok(()),
+    })
 }
 
-impl Drop for Paying {
-    fn drop(&mut self) {
-        set_reserve(None);
-        PAYER.set(None);
-    }
+/// Returns the charge for the memory that the value really uses.
+fn settle() -> Result<Option<Box<Charge>>> {
+    let excess_bytes = take_excess();
+    let Some(mut payer) = PAYER.take().filter(|_| excess_bytes > 0) else {
+        return Ok(None);
+    };
+    payer.set(excess_bytes)?;
+    Ok(Some(Box::new(payer)))
 }

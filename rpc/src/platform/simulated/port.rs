@@ -256,12 +256,6 @@ pub(crate) struct Listening {
     pub(crate) backlog: mpsc::UnboundedReceiver<(Socket, Key)>,
 }
 
-impl std::fmt::Debug for Listening {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.address.fmt(f)
-    }
-}
-
 impl Drop for Listening {
     fn drop(&mut self) {
         // After a crash, the port may belong to the next process.

@@ -163,19 +163,13 @@ impl Socket {
     pub(crate) fn set_window(&self, bytes: usize) {
         let mut state = self.lock();
         state.ends[self.side].window_bytes = Some(bytes);
-        state.ends[1 - self.side]
-            .blocked
-            .drain(..)
-            .for_each(Waker::wake);
+        state.ends[1 - self.side].unblock();
     }
 
     pub(crate) fn allow_streams(&self, is_bidirectional: bool, max: u32) {
         let mut state = self.lock();
         state.ends[self.side].max_streams[usize::from(is_bidirectional)] = max as usize;
-        state.ends[1 - self.side]
-            .blocked
-            .drain(..)
-            .for_each(Waker::wake);
+        state.ends[1 - self.side].unblock();
     }
 
     pub(crate) fn ended(&self) -> Option<Ended> {
@@ -234,7 +228,7 @@ impl Socket {
             Ended::TimedOut => self.process().note(format!("{connection} times out")),
             _ => {}
         }
-        end.blocked.drain(..).for_each(Waker::wake);
+        end.unblock();
         // Nothing repeats the lost frames any more.
         if !mem::take(&mut state.ends[peer.side].held).is_empty() {
             state.ends[peer.side].has_gap = true;
@@ -455,10 +449,8 @@ impl State {
             let (bytes, end) = (bytes.min(pipe.unread_bytes), &mut self.ends[writer]);
             pipe.unread_bytes -= bytes;
             end.unread_bytes -= bytes;
-            end.blocked
-                .drain(..)
-                .chain(pipe.writer.take())
-                .for_each(Waker::wake);
+            end.unblock();
+            wake(&mut pipe.writer);
         }
     }
 
@@ -471,11 +463,14 @@ impl State {
         {
             self.credit(writer, id, usize::MAX);
             self.pipes.remove(&id);
-            self.ends[1 - writer]
-                .blocked
-                .drain(..)
-                .for_each(Waker::wake);
+            self.ends[1 - writer].unblock();
         }
+    }
+}
+
+impl End {
+    fn unblock(&mut self) {
+        self.blocked.drain(..).for_each(Waker::wake);
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     cell::RefCell,
     collections::BTreeMap,
     fmt::{self, Write as _},
-    mem,
+    mem::{self, DropGuard},
     net::{IpAddr, Ipv4Addr},
     pin::Pin,
     sync::{
@@ -266,8 +266,11 @@ impl Process {
         }
     }
 
-    pub(crate) fn enter(self: &Arc<Self>) -> Entered {
-        Entered(CURRENT.replace(Some(Arc::clone(self))))
+    pub(crate) fn enter(self: &Arc<Self>) -> impl Sized + use<> {
+        // Restores the previous process when it is dropped.
+        DropGuard::new(CURRENT.replace(Some(Arc::clone(self))), |it| {
+            CURRENT.set(it)
+        })
     }
 
     /// Returns the address of the host, in the range for benchmarks (RFC 2544).
@@ -330,15 +333,6 @@ impl Process {
 impl fmt::Debug for Process {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
-    }
-}
-
-/// Restores the previous process when it is dropped.
-pub(crate) struct Entered(Option<Arc<Process>>);
-
-impl Drop for Entered {
-    fn drop(&mut self) {
-        CURRENT.set(self.0.take());
     }
 }
 

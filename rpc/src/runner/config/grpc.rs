@@ -168,39 +168,23 @@ impl LimitsSection {
     /// Returns the defaults, with the limits that the file has.
     pub(super) fn config(&self) -> GrpcConfig {
         let mut config = GrpcConfig::default();
-        for (default, setting) in [
-            (
-                &mut config.max_connections,
-                self.max_connections.map(Number::get),
-            ),
-            (
-                &mut config.max_connections_per_address,
-                self.max_connections_per_address.map(Number::get),
-            ),
-            (
-                &mut config.max_connections_per_identity,
-                self.max_connections_per_identity.map(Number::get),
-            ),
-            (
-                &mut config.max_handshakes,
-                self.max_handshakes.map(Number::get),
-            ),
-            (
-                &mut config.max_handshakes_per_address,
-                self.max_handshakes_per_address.map(Number::get),
-            ),
-            (&mut config.max_calls, self.max_calls.map(Number::get)),
-            (
-                &mut config.max_message_bytes,
-                self.max_message_bytes.map(Number::get),
-            ),
-            (
-                &mut config.max_inbound_bytes,
-                self.max_inbound_bytes.map(Number::get),
-            ),
-        ] {
-            *default = setting.unwrap_or(*default);
-        }
+        Number::replace(&mut config.max_connections, self.max_connections);
+        Number::replace(
+            &mut config.max_connections_per_address,
+            self.max_connections_per_address,
+        );
+        Number::replace(
+            &mut config.max_connections_per_identity,
+            self.max_connections_per_identity,
+        );
+        Number::replace(&mut config.max_handshakes, self.max_handshakes);
+        Number::replace(
+            &mut config.max_handshakes_per_address,
+            self.max_handshakes_per_address,
+        );
+        Number::replace(&mut config.max_calls, self.max_calls);
+        Number::replace(&mut config.max_message_bytes, self.max_message_bytes);
+        Number::replace(&mut config.max_inbound_bytes, self.max_inbound_bytes);
         if let Some(max) = self.max_calls_per_connection {
             config.max_calls_per_connection = max.get() as u32;
         }

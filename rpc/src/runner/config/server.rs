@@ -99,20 +99,7 @@ impl ServerConfig {
     /// Returns the limits of the section `limits`, for the clients of the same program.
     #[must_use]
     pub fn limits(&self) -> SizeLimits {
-        let defaults = SizeLimits::new();
-        let decoded = self.sizes.max_decoded_bytes;
-        decoded
-            .map_or(defaults, |max| defaults.max_decoded_bytes(max.get()))
-            .max_message_bytes(
-                self.sizes
-                    .max_message_bytes
-                    .map_or_else(|| defaults.message_bytes(), Number::get),
-            )
-            .max_metadata_bytes(
-                self.sizes
-                    .max_metadata_bytes
-                    .map_or_else(|| defaults.metadata_bytes(), Number::get),
-            )
+        self.sizes.over(SizeLimits::new())
     }
 
     /// Returns `iroh.bind`.
@@ -245,7 +232,10 @@ impl ServerConfig {
         if self.allows_everyone {
             router = router.allow_everyone();
         }
-        let mut plan = ServerPlan::new(router);
+        let sizes = self
+            .sizes
+            .over(crate::dispatch::Terminal::size_limits(&router));
+        let mut plan = ServerPlan::new(router.limits(sizes));
         plan.mode = Some(self.mode);
         plan.migration = Some(Migration::new(self.migration.clone()));
         plan.reflection = Some(self.reflection);
@@ -254,9 +244,6 @@ impl ServerConfig {
         if let Some(max) = self.sizes.max_inbound_bytes {
             plan.router.shared.set_inbound_bytes(max.get());
         }
-        plan.max_message_bytes = self.sizes.max_message_bytes.map(Number::get);
-        plan.max_decoded_bytes = self.sizes.max_decoded_bytes.map(Number::get);
-        plan.max_metadata_bytes = self.sizes.max_metadata_bytes.map(Number::get);
         #[cfg(feature = "grpc")]
         if self.mode.serves(Transport::Grpc) {
             plan.grpc.address = Some(required("grpc.listen", self.grpc.listen)?.to_string());
@@ -307,6 +294,22 @@ struct SizesSection {
         Option<Number<MAX_METADATA_BYTES, { SizeLimits::HIGHEST.metadata_bytes() }>>,
     max_decoded_bytes: Option<Number<1, { usize::MAX / 2 }>>,
     max_inbound_bytes: Option<Number<1, { usize::MAX / 2 }>>,
+}
+
+impl SizesSection {
+    /// Returns `sizes` with the limits that the file sets.
+    fn over(&self, mut sizes: SizeLimits) -> SizeLimits {
+        if let Some(max) = self.max_message_bytes {
+            sizes = sizes.max_message_bytes(max.get());
+        }
+        if let Some(max) = self.max_metadata_bytes {
+            sizes = sizes.max_metadata_bytes(max.get());
+        }
+        if let Some(max) = self.max_decoded_bytes {
+            sizes = sizes.max_decoded_bytes(max.get());
+        }
+        sizes
+    }
 }
 
 fn required<T: Setting>(key: &str, setting: Option<Parsed<T>>) -> Result<T, ConfigError> {

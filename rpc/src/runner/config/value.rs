@@ -37,6 +37,11 @@ impl<const MIN: usize, const MAX: usize> Number<MIN, MAX> {
     pub(super) const fn get(self) -> usize {
         self.0
     }
+
+    /// Replaces the default if the file has the setting.
+    pub(super) fn replace(default: &mut usize, setting: Option<Self>) {
+        *default = setting.map_or(*default, Self::get);
+    }
 }
 
 impl<'de, const MIN: usize, const MAX: usize> Deserialize<'de> for Number<MIN, MAX> {

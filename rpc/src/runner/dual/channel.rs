@@ -1,6 +1,6 @@
 //! [`DualChannel`]: one channel over two transports.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, mem::DropGuard, sync::Arc, time::Duration};
 
 use super::{config::DualConfig, counts::DualStats, failover::Failover, state::ChannelState};
 use crate::retry::send;
@@ -47,13 +47,7 @@ pub struct DualChannel<I: Dispatch = Channel, G: Dispatch = Channel> {
 }
 
 /// Stops the monitor task when the last clone of the channel is dropped. The sides are dropped with it.
-struct MonitorGuard<I: Dispatch, G: Dispatch>(Arc<ChannelState<I, G>>);
-
-impl<I: Dispatch, G: Dispatch> Drop for MonitorGuard<I, G> {
-    fn drop(&mut self) {
-        self.0.end();
-    }
-}
+type MonitorGuard<I, G> = DropGuard<Arc<ChannelState<I, G>>, fn(Arc<ChannelState<I, G>>)>;
 
 impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     /// Creates a channel that prefers `iroh`.
@@ -80,10 +74,10 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
                 both
             });
         let shared = ChannelState::new(iroh, grpc, config, migration);
-        let monitor = Arc::new(MonitorGuard(Arc::clone(&shared)));
+        let monitor: MonitorGuard<I, G> = DropGuard::new(Arc::clone(&shared), |it| it.end());
         Self {
             shared,
-            _monitor: monitor,
+            _monitor: Arc::new(monitor),
             restart_time: Duration::ZERO,
             destination,
         }
@@ -120,8 +114,8 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
     }
 }
 
-impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
-    async fn send(&self, mut request: Request) -> Result<Response> {
+impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
+    async fn dispatch(&self, mut request: Request) -> Result<Response> {
         let shared = &*self.shared;
         let route = shared.route(&request.method).await;
         let max_wait = if request.attempt.wait.take_over() {
@@ -131,12 +125,6 @@ impl<I: Dispatch, G: Dispatch> DualChannel<I, G> {
         };
         let failover = Failover::new(shared, route, request.method.clone(), max_wait);
         send(failover, &shared.kept_bytes, request).await
-    }
-}
-
-impl<I: Dispatch, G: Dispatch> Dispatch for DualChannel<I, G> {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        self.send(request)
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    mem::DropGuard,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -24,12 +25,17 @@ pub(super) struct SideCounts {
 
 impl SideCounts {
     /// Counts a call that is sent over this side. The call waits until the returned value is dropped.
-    pub(super) fn begin(&self) -> PendingCall<'_> {
+    /// The value says whether the call was answered.
+    pub(super) fn begin(&self) -> DropGuard<bool, impl FnOnce(bool)> {
         self.begun.fetch_add(1, Ordering::Relaxed);
-        PendingCall {
-            counts: self,
-            answered: false,
-        }
+        DropGuard::new(false, |is_answered| {
+            let counter = if is_answered {
+                &self.answered
+            } else {
+                &self.unanswered
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+        })
     }
 
     /// Counts a call that continues over the other side.
@@ -51,30 +57,6 @@ impl SideCounts {
             answered,
             unanswered,
         }
-    }
-}
-
-/// A call that waits for its answer. Dropping the value ends the call.
-pub(super) struct PendingCall<'a> {
-    counts: &'a SideCounts,
-    answered: bool,
-}
-
-impl PendingCall<'_> {
-    /// Records that the peer has answered.
-    pub(super) const fn answered(&mut self) {
-        self.answered = true;
-    }
-}
-
-impl Drop for PendingCall<'_> {
-    fn drop(&mut self) {
-        let counter = if self.answered {
-            &self.counts.answered
-        } else {
-            &self.counts.unanswered
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -150,7 +150,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         // Created before the call is sent, so that no notification is missed.
         let given_up = may_leave.then(|| state.given_up[side.index()].notified());
         let check = request.attempt.executions.watch();
-        let mut waiting = state.counts[side.index()].begin();
+        let mut is_answered = state.counts[side.index()].begin();
         let result = tokio::select! {
             biased;
             result = state.send(side, request) => result.map_err(check),
@@ -162,9 +162,7 @@ impl<I: Dispatch, G: Dispatch> Policy for Failover<'_, I, G> {
         self.was_rerouted |= is_first
             && result.as_ref().is_err_and(|it| !it.was_accepted())
             && state.reroute[side.index()].is_wanted();
-        if is_sign_of_life(&result) {
-            waiting.answered();
-        }
+        *is_answered = is_sign_of_life(&result);
         if is_first && result.is_ok() && self.route.retries_preferred {
             state.redirect_ended(&self.method, side);
         }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::HashMap,
-    fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -291,10 +290,8 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         self.change(Switch::wake);
         let mut has_waited = !self.wake_monitor();
         loop {
+            // Created before the switch is read, so that no change between the two is missed.
             let plan_changed = self.plan_changed.notified();
-            tokio::pin!(plan_changed);
-            // Registered before the switch is read, so that no change between the two is missed.
-            plan_changed.as_mut().enable();
             {
                 let state = self.lock();
                 if let Some(first) = state.switch.route(prefer, has_waited) {
@@ -356,15 +353,6 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Routing> {
         lock(&self.state)
-    }
-}
-
-impl<I, G> fmt::Debug for ChannelState<I, G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChannelState")
-            .field("config", &self.config)
-            .field("migration", &self.migration)
-            .finish_non_exhaustive()
     }
 }
 

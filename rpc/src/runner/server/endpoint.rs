@@ -77,12 +77,6 @@ impl Lookups {
     }
 }
 
-impl fmt::Debug for Lookups {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} lookups", self.builders.len())
-    }
-}
-
 /// Local sockets of an endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sockets {

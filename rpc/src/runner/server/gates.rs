@@ -40,26 +40,18 @@ impl Gates {
     }
 }
 
-/// Checks that a strategy can be applied.
+/// Checks that a strategy can be applied. The error has the key and the value of the first mistake, and the explanation.
 fn check(strategy: &MigrationStrategy, router: &Router, mode: Mode) -> Result<()> {
-    match mistake(strategy, router, mode) {
-        None => Ok(()),
-        Some((what, why)) => Err(Status::invalid_argument(format!("{what}: {why}"))),
-    }
-}
-
-/// Returns the first mistake in a strategy, as the affected key with its value and the explanation. Returns `None` if the strategy can be
-/// applied.
-fn mistake(strategy: &MigrationStrategy, router: &Router, mode: Mode) -> Option<(String, String)> {
     let names = || router.names();
     let of_service = |name: &str| format!("migration.services.{name:?}.carry");
     for (name, carry) in strategy.services() {
         if !names().any(|known| known == name) {
             let known: Vec<&str> = names().collect();
-            return Some((
-                format!("{} = {:?}", of_service(name), carry.name()),
-                format!("no such service is served here; those are {known:?}"),
-            ));
+            return Err(Status::invalid_argument(format!(
+                "{} = {:?}: no such service is served here; those are {known:?}",
+                of_service(name),
+                carry.name()
+            )));
         }
     }
     for name in names() {
@@ -74,15 +66,11 @@ fn mistake(strategy: &MigrationStrategy, router: &Router, mode: Mode) -> Option<
             } else {
                 "migration.carry".to_owned()
             };
-            return Some((
-                format!("{key} = {:?}", carry.name()),
-                format!(
-                    "that is all that carries {name}, and mode = {:?} does not serve it; allowed is \"both\" or {:?}, or the mode \"dual\"",
-                    mode.name(),
-                    mode.name()
-                ),
-            ));
+            let (carry, mode) = (carry.name(), mode.name());
+            return Err(Status::invalid_argument(format!(
+                "{key} = {carry:?}: that is all that carries {name}, and mode = {mode:?} does not serve it; allowed is \"both\" or {mode:?}, or the mode \"dual\""
+            )));
         }
     }
-    None
+    Ok(())
 }

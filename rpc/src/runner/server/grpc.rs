@@ -31,8 +31,8 @@ pub(crate) struct GrpcPlan {
 
 type NewServer = Box<dyn FnOnce(Router) -> GrpcServer + Send>;
 
-impl GrpcPlan {
-    pub(super) fn new() -> Self {
+impl Default for GrpcPlan {
+    fn default() -> Self {
         Self {
             address: None,
             sockets: Vec::new(),
@@ -42,7 +42,9 @@ impl GrpcPlan {
             server: Box::new(GrpcServer::new),
         }
     }
+}
 
+impl GrpcPlan {
     /// Returns whether the plan has any way for a client to connect.
     pub(super) const fn is_configured(&self) -> bool {
         self.address.is_some() || self.has_local()

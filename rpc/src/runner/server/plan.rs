@@ -9,12 +9,12 @@ use super::iroh::IrohPlan;
 use super::{error::BindError, service_runner::ServiceRunner};
 use crate::{
     call::GRACE,
-    dispatch::Terminal as _,
     runner::{Migration, Mode, Transport},
     server::Router,
 };
 
 /// The settings of a server. `serve` and configuration files fill it. A field is `None` unless the program or the file has set it.
+#[derive(Default)]
 pub(crate) struct ServerPlan {
     pub(crate) router: Router,
     pub(crate) mode: Option<Mode>,
@@ -22,9 +22,6 @@ pub(crate) struct ServerPlan {
     pub(crate) reflection: Option<bool>,
     pub(crate) grace: Option<Duration>,
     pub(crate) max_silence: Option<Duration>,
-    pub(crate) max_message_bytes: Option<usize>,
-    pub(crate) max_metadata_bytes: Option<usize>,
-    pub(crate) max_decoded_bytes: Option<usize>,
     #[cfg(feature = "iroh")]
     pub(crate) iroh: IrohPlan,
     #[cfg(feature = "grpc")]
@@ -35,18 +32,7 @@ impl ServerPlan {
     pub(crate) fn new(router: Router) -> Self {
         Self {
             router,
-            mode: None,
-            migration: None,
-            reflection: None,
-            grace: None,
-            max_silence: None,
-            max_message_bytes: None,
-            max_metadata_bytes: None,
-            max_decoded_bytes: None,
-            #[cfg(feature = "iroh")]
-            iroh: IrohPlan::default(),
-            #[cfg(feature = "grpc")]
-            grpc: GrpcPlan::new(),
+            ..Self::default()
         }
     }
 
@@ -102,16 +88,6 @@ impl ServerPlan {
         if let Some(network) = &self.iroh.network {
             router.max_silence = router.max_silence.or_else(|| network.max_silence());
         }
-        let mut sizes = router.size_limits();
-        if let Some(max) = self.max_message_bytes {
-            sizes = sizes.max_message_bytes(max);
-        }
-        if let Some(max) = self.max_metadata_bytes {
-            sizes = sizes.max_metadata_bytes(max);
-        }
-        if let Some(max) = self.max_decoded_bytes {
-            sizes = sizes.max_decoded_bytes(max);
-        }
-        router.limits(sizes)
+        router
     }
 }

@@ -79,7 +79,7 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub fn connect(target: impl Target) -> Connecting {
-    Connecting::new(&target.to_target(), |channel| channel)
+    Connecting::new(split(&target.to_target()), Wrap::Channel(|channel| channel))
 }
 
 /// Adds `connect` to generated clients: `GreeterClient::connect(ticket).await?`.
@@ -106,7 +106,8 @@ pub fn connect(target: impl Target) -> Connecting {
 pub trait ConnectClient: Sized {
     /// Connects to a server like [`connect`], and returns a client.
     fn connect(target: impl Target) -> Connecting<Self> {
-        Connecting::new(&target.to_target(), Self::from_connected)
+        let wrap = Wrap::Channel(Self::from_connected);
+        Connecting::new(split(&target.to_target()), wrap)
     }
 
     #[doc(hidden)]
@@ -154,29 +155,19 @@ impl Group {
     /// # Ok(()) }
     /// ```
     pub fn connect(targets: impl IntoIterator<Item: Target>) -> Connecting<Self> {
-        let targets = targets
-            .into_iter()
-            .map(|target| target.to_target())
-            .collect();
-        Connecting {
-            settings: Settings {
-                targets,
-                ..Settings::default()
-            },
-            wrap: Wrap::Group(|group| group),
-        }
+        let targets = targets.into_iter().map(|target| target.to_target());
+        Connecting::new(targets.collect(), Wrap::Group(|group| group))
     }
 }
 
 impl<T> Connecting<T> {
-    fn new(target: &str, wrap: fn(Channel) -> T) -> Self {
-        let targets = split(target);
+    fn new(targets: Vec<String>, wrap: Wrap<T>) -> Self {
         Self {
             settings: Settings {
                 targets,
                 ..Settings::default()
             },
-            wrap: Wrap::Channel(wrap),
+            wrap,
         }
     }
 
@@ -784,9 +775,7 @@ impl Settings {
         Box::pin(async move {
             #[cfg(feature = "grpc")]
             if let Some(target) = &self.stream {
-                return Ok(self
-                    .layers
-                    .around(self.over_stream(target).await?.limits(self.sizes)));
+                return Ok(self.around(self.over_stream(target).await?));
             }
             match &self.targets[..] {
                 // Only the pool of a group can run the login of a server at itself.
@@ -800,9 +789,7 @@ impl Settings {
                     .await?
                     .channel())
                 }
-                [target] => Ok(self
-                    .layers
-                    .around(self.channel(target).await?.limits(self.sizes))),
+                [target] => Ok(self.around(self.channel(target).await?)),
                 _ => Ok(Group::open(self).await?.channel()),
             }
         })

@@ -114,11 +114,8 @@ impl Group {
     /// Closing the channel closes the group.
     #[must_use]
     pub fn channel(&self) -> Channel {
-        let mut channel = self
-            .members
-            .settings
-            .layers
-            .around(Channel::new(self.pooled.clone()).limits(self.members.settings.sizes));
+        let settings = &self.members.settings;
+        let mut channel = settings.around(Channel::new(self.pooled.clone()));
         channel.flush_on_drop.clone_from(&self.flush_on_drop);
         // Closing the group accounts for all its calls, however new the handle is.
         channel.deliveries.own_failures.store(0, Ordering::Relaxed);
@@ -141,15 +138,12 @@ impl Group {
     /// Returns the key or the URL of each member, with a channel to that member alone.
     #[must_use]
     pub fn members(&self) -> Vec<(String, Channel)> {
-        let members = self.pooled.members();
+        let (members, settings) = (self.pooled.members(), &self.members.settings);
         members
             .map(|it| {
                 (
                     format!("{:?}", it.peer()),
-                    self.members
-                        .settings
-                        .layers
-                        .around(Channel::new(it).limits(self.members.settings.sizes)),
+                    settings.around(Channel::new(it)),
                 )
             })
             .collect()

@@ -1,6 +1,6 @@
 //! [`Layers`]: the middleware of the channels that `connect` returns.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use crate::dispatch::{Channel, LayerState};
 
@@ -31,11 +31,5 @@ impl Layers {
         self.0
             .iter()
             .fold(channel, |channel, (wrap, state)| wrap(channel, state))
-    }
-}
-
-impl fmt::Debug for Layers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.len().fmt(f)
     }
 }

@@ -210,6 +210,7 @@ impl Settings {
         let (layers, sizes) = (self.layers.for_hooks(), self.sizes);
         Hooks {
             login: self.login.clone(),
+            on_close: None,
             layers: Box::new(move |it| layers.around(it.limits(sizes))),
         }
     }
@@ -219,6 +220,11 @@ impl Settings {
         return !self.offers.is_empty();
         #[cfg(not(feature = "iroh"))]
         false
+    }
+
+    /// Puts the limits and the layers around a channel.
+    pub(super) fn around(&self, channel: Channel) -> Channel {
+        self.layers.around(channel.limits(self.sizes))
     }
 
     /// Returns the name of a child process or a byte stream.

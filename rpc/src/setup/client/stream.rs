@@ -1,18 +1,15 @@
 //! The channel to a child process or over a byte stream.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use super::{
     members::Members,
     settings::{Address, Settings, offer_needs_iroh},
 };
 use crate::{
-    call::{Request, Response},
-    codec::Codec,
-    connection::{ChannelState, Destination},
-    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
-    method::ServiceDescriptor,
-    pool::{Pool, PooledChannel},
+    call::Hook,
+    dispatch::Channel,
+    pool::Pool,
     status::{Result, Status},
     transport::grpc::{GrpcPeer, LocalTarget},
 };
@@ -39,48 +36,16 @@ impl Settings {
                 .saturating_add(connector.timeout(peer));
         }
         let pool = Pool::with_config(Members::over_grpc(connector), config);
-        let channel = pool
-            .channel(Address::Grpc(peer.clone()))
-            .with_hooks(self.hooks());
+        // `close` waits for the end of the stream. When a program exits, the system neither tells the other end of a serial line
+        // nor waits for a child.
+        let (mut hooks, target) = (self.hooks(), target.clone());
+        hooks.on_close = Some(Hook::after(None, "wait for the stream", async move |()| {
+            target.closed().await
+        }));
+        let channel = pool.channel(Address::Grpc(peer.clone())).with_hooks(hooks);
         if !self.is_lazy {
             channel.ready().await?;
         }
-        Ok(Channel::new(OverStream(channel, target.clone())))
-    }
-}
-
-/// A channel whose `close` waits for the end of its stream. When a program exits, the system neither tells the other end of a serial line
-/// nor waits for a child.
-struct OverStream(PooledChannel<Arc<Members>>, LocalTarget);
-
-impl Dispatch for OverStream {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
-        self.0.dispatch(request)
-    }
-
-    #[inline]
-    fn terminal(&self) -> &dyn Terminal {
-        self
-    }
-}
-
-impl Terminal for OverStream {
-    fn codec(&self, service: &'static ServiceDescriptor) -> Codec {
-        self.0.codec(service)
-    }
-
-    fn channel_state(&self) -> ChannelState {
-        self.0.channel_state()
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.0.destination()
-    }
-
-    fn close_channel(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async {
-            let closed = self.0.close_channel().await;
-            closed.and(self.1.closed().await)
-        })
+        Ok(Channel::new(channel))
     }
 }

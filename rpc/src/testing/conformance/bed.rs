@@ -2,7 +2,7 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use bytes::BytesMut;
@@ -18,6 +18,7 @@ use crate::{
     call::{Body, Request, Response},
     codec::Codec,
     dispatch::{Dispatch, Layer},
+    platform::lock,
     status::{Result, Status},
     wire::length_prefix_bytes,
 };
@@ -96,7 +97,7 @@ impl TestBed {
 
     /// Returns the codecs of all received calls, in order.
     pub(super) fn codecs(&self) -> Vec<Codec> {
-        self.seen.lock().clone()
+        lock(&self.seen.0).clone()
     }
 
     /// Checks that the connection still works.
@@ -120,12 +121,6 @@ impl Drop for TestBed {
 #[derive(Clone, Debug, Default)]
 struct CodecRecorder(Arc<Mutex<Vec<Codec>>>);
 
-impl CodecRecorder {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Codec>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Layer for CodecRecorder {
     type Dispatch<D: Dispatch> = Recording<D>;
 
@@ -139,7 +134,7 @@ struct Recording<D>(D, CodecRecorder);
 impl<D: Dispatch> Dispatch for Recording<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
         if request.method.descriptor().is_some() {
-            self.1.lock().push(request.codec);
+            lock(&self.1.0).push(request.codec);
         }
         self.0.dispatch(request).await
     }

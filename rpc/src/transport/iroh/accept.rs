@@ -264,16 +264,6 @@ impl IrohServer {
     /// Panics if called outside of a tokio runtime, and as [`peer`](Self::peer) does.
     #[must_use]
     pub fn spawn(self, endpoint: Endpoint) -> ServerHandle {
-        self.spawn_with(endpoint, None)
-    }
-
-    /// Same as [`spawn`](Self::spawn). `network` applies unless the server has settings of its own.
-    pub(crate) fn spawn_with(
-        mut self,
-        endpoint: Endpoint,
-        network: Option<NetworkConfig>,
-    ) -> ServerHandle {
-        self = self.or_network(network);
         self.open_given(&endpoint);
         self.add_gauges();
         let others = self.0.settings.others.iter().map(|(alpn, _)| alpn.clone());

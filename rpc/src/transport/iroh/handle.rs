@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    mem,
+    mem::{self, DropGuard},
     net::Ipv4Addr,
     sync::{
         Arc, Mutex,
@@ -70,18 +70,25 @@ impl EndpointHandle {
         F: Future<Output = Endpoint> + Send,
     {
         let (in_use, mut unused) = mpsc::channel(1);
-        let last = LastHandle(Self::borrowed(endpoint));
-        let shared = Arc::clone(&last.0.shared);
+        let last = DropGuard::new(Self::borrowed(endpoint), |last| {
+            // iroh logs an error if an open endpoint is dropped, and closing needs the runtime. If the runtime ends first, as at the end of
+            // `main`, the endpoint is leaked, and the operating system closes its sockets with the process.
+            let endpoint = last.current();
+            if !endpoint.is_closed() {
+                mem::forget(endpoint);
+            }
+        });
+        let shared = Arc::clone(&last.shared);
         spawn(async move {
             loop {
                 let new = select! {
                     _ = unused.recv() => break,
-                    new = replacement(last.0.current()) => new,
+                    new = replacement(last.current()) => new,
                 };
-                let old = mem::replace(&mut *lock(&last.0.shared.endpoint), new);
+                let old = mem::replace(&mut *lock(&last.shared.endpoint), new);
                 spawn(async move { old.close().await });
             }
-            last.0.current().close().await;
+            last.current().close().await;
             drop(last);
         });
         Self {
@@ -169,19 +176,6 @@ impl EndpointHandle {
         let mut all = lock(&self.shared.successors);
         let at = all.iter().position(|it| it.0.remote_id() == peer)?;
         Some(all.remove(at)).filter(|it| it.0.close_reason().is_none())
-    }
-}
-
-struct LastHandle(EndpointHandle);
-
-impl Drop for LastHandle {
-    fn drop(&mut self) {
-        // iroh logs an error if an open endpoint is dropped, and closing needs the runtime. If the runtime ends first, as at the end of
-        // `main`, the endpoint is leaked, and the operating system closes its sockets with the process.
-        let endpoint = self.0.current();
-        if !endpoint.is_closed() {
-            mem::forget(endpoint);
-        }
     }
 }
 

@@ -87,13 +87,13 @@ struct Shared {
     dialled: Option<Dial>,
 }
 
-impl Default for Shared {
-    fn default() -> Self {
+impl Shared {
+    fn new(dialled: Option<Dial>) -> Self {
         Self {
             windows: Mutex::new([CONNECTION_WINDOW_BYTES.into(), 0, 0, 0]),
             reminders: Mutex::default(),
             closed_for: OnceLock::new(),
-            dialled: None,
+            dialled,
         }
     }
 }
@@ -130,10 +130,7 @@ impl IrohLink {
             is_direct,
             is_reversed: false,
             keep_alive: KEEP_ALIVE,
-            shared: Arc::new(Shared {
-                dialled: Some(dial),
-                ..Shared::default()
-            }),
+            shared: Arc::new(Shared::new(Some(dial))),
         }
     }
 
@@ -151,7 +148,7 @@ impl IrohLink {
             is_direct,
             is_reversed: false,
             keep_alive: KEEP_ALIVE,
-            shared: Arc::default(),
+            shared: Arc::new(Shared::new(None)),
         }
     }
 
