@@ -8,6 +8,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{
     accounts::{Accounts, Quotas},
@@ -29,7 +30,7 @@ pub(crate) struct Admission {
     unknown_places: Arc<FairSemaphore>,
     known: Mutex<HashMap<ClientGroup, Weak<Accounts>>>,
     drain: watch::Sender<Option<Instant>>,
-    open: watch::Sender<usize>,
+    open: TaskTracker,
 }
 
 /// The refusal of a connection.
@@ -56,26 +57,21 @@ pub(crate) type Gauge = (&'static str, (usize, usize));
 
 impl Admission {
     pub(crate) fn new(limits: ServerLimits, shared: SharedLimits) -> Self {
+        // A closed tracker still counts, and its `wait` ends as soon as it is empty.
+        let open = TaskTracker::new();
+        open.close();
         Self {
             quotas: Quotas::new(limits, shared),
             places: FairSemaphore::new(limits.connections.max),
             unknown_places: FairSemaphore::new(usize::MAX),
             known: Mutex::default(),
             drain: watch::Sender::new(None),
-            open: watch::Sender::new(0),
+            open,
         }
     }
 
     pub(crate) fn limits(&self) -> &ServerLimits {
         &self.quotas.limits
-    }
-
-    /// Changes the limits before the first connection.
-    pub(crate) fn change_limits(&mut self, change: impl FnOnce(&mut ServerLimits)) {
-        let mut limits = *self.limits();
-        change(&mut limits);
-        self.quotas = Quotas::new(limits, self.quotas.shared.clone());
-        self.places = FairSemaphore::new(limits.connections.max);
     }
 
     /// Returns the client of a new connection, or of one request that another HTTP server has received.
@@ -227,13 +223,12 @@ impl Admission {
     }
 
     pub(crate) fn connections(&self) -> usize {
-        *self.open.borrow()
+        self.open.len()
     }
 
     /// Counts a connection as open until the guard is dropped.
     pub(crate) fn open(&self) -> Open {
-        self.open.send_modify(|open| *open += 1);
-        Open(self.open.clone())
+        self.open.token()
     }
 
     /// Starts to drain all connections, each of which aborts its calls at `until`. The first time counts.
@@ -251,18 +246,12 @@ impl Admission {
     }
 
     pub(crate) async fn all_closed(&self) {
-        let _ = self.open.subscribe().wait_for(|open| *open == 0).await;
+        self.open.wait().await;
     }
 }
 
 /// An open connection.
-pub(crate) struct Open(watch::Sender<usize>);
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        self.0.send_modify(|open| *open -= 1);
-    }
-}
+pub(crate) type Open = TaskTrackerToken;
 
 /// Maximum number of open connections of unknown peers, on a server that distinguishes callers. Further
 /// connections are closed directly after the handshake. These do not count towards `max_connections`.

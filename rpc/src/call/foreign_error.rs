@@ -6,10 +6,12 @@ use std::{
     any::Any,
     error::Error,
     io::{self, ErrorKind},
-    iter::successors,
 };
 
-use crate::{code::Code, status::Status};
+use crate::{
+    code::Code,
+    status::{Status, causes},
+};
 
 impl Status {
     /// Converts the error that a handler has returned. A method that declares `io::Error` also sends its kind.
@@ -74,7 +76,7 @@ impl From<Box<dyn Error + Send + Sync>> for Status {
             ),
             None => it.downcast_ref().map(Self::code),
         };
-        let code = successors(Some(&*error as &dyn Error), |&it| it.source()).find_map(code);
+        let code = causes(&*error).find_map(code);
         Self::new(code.unwrap_or(Code::Unknown), error.to_string())
             .into_private()
             .with_source(error)

@@ -53,12 +53,14 @@ pub use key_id::KeyId;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use key_id::from_hex;
 
+#[cfg(feature = "grpc")]
+pub(crate) use memory::guarded_bytes;
 pub(crate) use memory::{Allowance, CallMemory, Charge, Decoding, Intake, Total, Usage};
 pub(crate) use observer::{Observer, observe};
 pub(crate) use shared_body::{BodyGuard, SharedBody, lend};
 
 pub(crate) use original::Original;
-pub(crate) use panic::{Contained, catch, contain};
+pub(crate) use panic::{Contained, catch, contain, contained};
 #[cfg(feature = "grpc")]
 pub(crate) use payload::CompressionChoice;
 pub use payload::Encoding;

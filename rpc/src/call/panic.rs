@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    ops::{Deref, DerefMut},
+    mem::DropGuard,
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -26,36 +26,10 @@ pub(crate) fn contain(drop: impl FnOnce()) {
 }
 
 /// A value of the user whose destructor is [contained](contain).
-pub(crate) struct Contained<T>(Option<T>);
+pub(crate) type Contained<T> = DropGuard<T, fn(T)>;
 
-impl<T> Contained<T> {
-    pub(crate) const fn new(value: T) -> Self {
-        Self(Some(value))
-    }
-}
-
-impl<T> Deref for Contained<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        self.0
-            .as_ref()
-            .expect("only the destructor takes the value")
-    }
-}
-
-impl<T> DerefMut for Contained<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        self.0
-            .as_mut()
-            .expect("only the destructor takes the value")
-    }
-}
-
-impl<T> Drop for Contained<T> {
-    fn drop(&mut self) {
-        contain(|| self.0 = None);
-    }
+pub(crate) fn contained<T>(value: T) -> Contained<T> {
+    DropGuard::new(value, |value| contain(|| drop(value)))
 }
 
 #[cold]

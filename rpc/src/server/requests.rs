@@ -1,67 +1,38 @@
-//! [`Requests`]: keeps a handler that decodes or computes from delaying the connection that has woken it.
+//! [`yielding`]: keeps a handler that decodes or computes from delaying the connection that has woken it.
 
-use std::{
-    mem,
-    pin::Pin,
-    task::{Context, Poll},
-};
+use std::{mem, task::Poll};
 
 use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, Body, BodyStream},
+    call::{Batch, Body},
     platform::has_workers,
-    status::Result,
 };
 
 /// Acts like [`wake_worker`](crate::platform::wake_worker) before it returns messages that it has waited for,
 /// and before large ones, whose reading wakes the connection to open its window.
-pub(super) struct Requests {
-    body: Body,
-    has_waited: bool,
-    held: Batch,
+#[inline]
+pub(super) fn yielding(mut body: Body) -> Body {
+    if !body.is_stream() || !has_workers() {
+        return body;
+    }
+    let (mut was_pending, mut held) = (false, Batch::EMPTY);
+    Body::from_fn(move |cx, amount| {
+        loop {
+            if let Some(messages) = held.split_off(amount) {
+                return Poll::Ready(Ok(Part::Messages(messages)));
+            }
+            let polled = body.poll_part(cx, Amount::Ready);
+            let has_waited = mem::replace(&mut was_pending, polled.is_pending());
+            let Poll::Ready(Ok(Part::Messages(batch))) = polled else {
+                return polled;
+            };
+            held = batch;
+            if has_waited || held.size_bytes() >= LARGE_BYTES {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+        }
+    })
 }
 
 const LARGE_BYTES: usize = 2048;
-
-impl Requests {
-    #[inline]
-    pub(super) fn wrap(body: Body) -> Body {
-        if body.is_stream() && has_workers() {
-            Body::stream(Self {
-                body,
-                has_waited: false,
-                held: Batch::EMPTY,
-            })
-        } else {
-            body
-        }
-    }
-}
-
-impl BodyStream for Requests {
-    fn poll_part(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        amount: Amount,
-    ) -> Poll<Result<Part>> {
-        if let Some(messages) = self.held.split_off(amount) {
-            return Poll::Ready(Ok(Part::Messages(messages)));
-        }
-        let polled = self.body.poll_part(cx, Amount::Ready);
-        match (
-            mem::replace(&mut self.has_waited, polled.is_pending()),
-            polled,
-        ) {
-            (has_waited, Poll::Ready(Ok(Part::Messages(batch)))) => {
-                let yields = has_waited || batch.size_bytes() >= LARGE_BYTES;
-                self.held = batch;
-                if yields {
-                    cx.waker().wake_by_ref();
-                    return Poll::Pending;
-                }
-                self.poll_part(cx, amount)
-            }
-            (_, polled) => polled,
-        }
-    }
-}

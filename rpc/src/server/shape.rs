@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 use super::{
     precheck::{due, enter},
-    requests::Requests,
+    requests::yielding,
     subscription::Subscription,
 };
-use crate::call::Contained;
 use crate::call::{Amount, Part};
+use crate::call::{Contained, contained};
 use crate::oneway::SequenceSlot;
 use crate::{
     agreement::mark_compared,
@@ -303,7 +303,7 @@ impl Call {
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
         Streaming::from_body(
-            Requests::wrap(mem::replace(&mut self.body, Body::empty())),
+            yielding(mem::replace(&mut self.body, Body::empty())),
             self.codec,
             self.request_sizes(),
             self.method.path,
@@ -347,7 +347,7 @@ impl Call {
             .and_then(|rare| rare.subscribed.as_ref());
         let body = Body::stream(Responses {
             subscription: shutdown.map(|shutdown| Subscription::new(shutdown, subscribed)),
-            stream: Contained::new(Encoded::new(
+            stream: contained(Encoded::new(
                 stream,
                 Coding::of_responses(self.method),
                 self.codec,

@@ -605,6 +605,13 @@ impl StdError for Status {
     }
 }
 
+/// Returns an error and its sources, from the outermost to the innermost.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&it| it.source())
+}
+
 impl From<crate::metadata::InvalidMetadata> for Status {
     fn from(error: crate::metadata::InvalidMetadata) -> Self {
         let code = match error {

@@ -4,4 +4,4 @@ pub(crate) mod error;
 
 pub use crate::text::{OneLine, without_secrets};
 pub use error::Detail;
-pub(crate) use error::{Result, Status};
+pub(crate) use error::{Result, Status, causes};

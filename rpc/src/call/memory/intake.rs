@@ -157,10 +157,7 @@ impl Intake {
         if largest.is_none_or(|largest| largest.bytes() < charge.bytes()) {
             self.largest = Some(Arc::clone(&charge));
         }
-        Ok(Bytes::from_owner(Forwarded {
-            message,
-            _charge: charge,
-        }))
+        Ok(guarded_bytes(message, charge))
     }
 
     fn take_charge(&mut self) -> Arc<Charge> {
@@ -180,15 +177,21 @@ impl Drop for Intake {
     }
 }
 
-struct Forwarded {
-    message: Bytes,
-    _charge: Arc<Charge>,
-}
-
-impl AsRef<[u8]> for Forwarded {
-    fn as_ref(&self) -> &[u8] {
-        &self.message
+/// Returns bytes that drop `guard` when they are dropped.
+pub(crate) fn guarded_bytes(data: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G> {
+        data: Bytes,
+        _guard: G,
     }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.data
+        }
+    }
+    Bytes::from_owner(Guarded {
+        data,
+        _guard: guard,
+    })
 }
 
 /// Memory of a call apart from its metadata and its messages: its task, its stream, and the small values that a message decodes to.

@@ -16,6 +16,8 @@ mod total;
 
 pub(crate) use charge::Charge;
 pub(crate) use decoding::Decoding;
+#[cfg(feature = "grpc")]
+pub(crate) use intake::guarded_bytes;
 pub(crate) use intake::{CallMemory, Intake};
 
 pub(crate) use total::{Allowance, Total, Usage};

@@ -113,7 +113,7 @@ pub struct GrpcConfig {
 }
 
 impl GrpcConfig {
-    pub(super) const fn limits(&self) -> ServerLimits {
+    pub(super) const fn limits(&self, max_unread_bytes: usize) -> ServerLimits {
         ServerLimits {
             transport: "grpc",
             connections: Setting::new("GrpcConfig::max_connections", self.max_connections),
@@ -133,7 +133,7 @@ impl GrpcConfig {
                 "GrpcConfig::max_calls_per_connection",
                 self.max_calls_per_connection as usize,
             ),
-            unread_bytes: Setting::new("GrpcServer::max_unread_bytes", MAX_UNREAD_BYTES),
+            unread_bytes: Setting::new("GrpcServer::max_unread_bytes", max_unread_bytes),
             min_reserves: MIN_RESERVES,
         }
     }

@@ -6,7 +6,7 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -14,10 +14,10 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as HttpBody, Frame};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
 use super::{
-    config::GrpcConfig,
+    config::{GrpcConfig, MAX_UNREAD_BYTES},
     protocol::{Inbound, Requests, encoding::Encoding, headers, status, timeout},
     server::{MessageOptions, ServerState, serve_http2},
 };
@@ -25,7 +25,6 @@ use crate::{
     call::{Method, Peer},
     metadata::Metadata,
     platform::block_on,
-    platform::lock,
     server::Router,
     status::{Result, Status},
 };
@@ -128,27 +127,25 @@ pub fn serve(router: Router, chunks: Vec<Bytes>, max_message_bytes: usize) -> Ve
     let all = Encoding::ALL.to_vec();
     let options = MessageOptions::new(all.clone(), all, Some(max_message_bytes));
     let router = router.max_inbound_bytes(4 * max_message_bytes);
-    let shared = Arc::new(ServerState::new(router, options, config));
-    let sent = Arc::default();
+    let shared = Arc::new(ServerState::new(router, options, config, MAX_UNREAD_BYTES));
+    let mut sent = Vec::new();
     let wire = Wire {
         chunks: chunks.into(),
         waits: true,
         turns_left: TURNS_AT_THE_END,
-        sent: Arc::clone(&sent),
     };
     block_on(async {
         let peer = Peer::Address(SocketAddr::from(([127, 0, 0, 1], 1)));
         // A failed handshake shows in the bytes that were sent.
         let _ = serve_http2(
             &shared,
-            wire,
+            tokio::io::join(wire, &mut sent),
             shared.router.caller(&shared.admission, peer),
             (crate::call::HttpCaller::default(), None),
         )
         .await;
     });
-    let sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
-    sent.clone()
+    sent
 }
 
 /// Number of times that other tasks are polled before the end of the connection is reported.
@@ -174,7 +171,6 @@ struct Wire {
     chunks: VecDeque<Bytes>,
     waits: bool,
     turns_left: usize,
-    sent: Arc<Mutex<Vec<u8>>>,
 }
 
 impl AsyncRead for Wire {
@@ -199,26 +195,6 @@ impl AsyncRead for Wire {
         if !chunk.is_empty() {
             self.chunks.push_front(chunk);
         }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Wire {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let mut sent = lock(&self.sent);
-        sent.extend_from_slice(bytes);
-        Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 }

@@ -3,19 +3,12 @@
 //! That channel sends the requests in a task of its own. Once the response has begun, they continue until
 //! they end or the server stops reading, whatever happens to the response.
 
-use std::{
-    mem,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{mem::DropGuard, sync::Arc, time::Duration};
 
 use tokio::sync::SetOnce;
 
-use crate::call::{Amount, Part};
 use crate::{
-    call::{Body, BodyStream, Compression, Request, Response},
+    call::{Body, Compression, Request, Response},
     dispatch::{Channel, Dispatch},
     platform::{Handle, Instant, sleep_until},
     status::Result,
@@ -41,17 +34,20 @@ impl Dispatch for LikeTonic {
         if !request.body.is_stream() {
             return self.inner.dispatch(request).await;
         }
-        let ended = Arc::default();
-        request.body = Body::stream(Half {
-            body: request.body,
-            role: Role::Requests(Arc::clone(&ended)),
-        });
+        // Both halves share the time at which the requests have ended.
+        let ended = Arc::new(SetOnce::new());
+        request
+            .body
+            .hold(DropGuard::new(Arc::clone(&ended), |ended| {
+                _ = ended.set(Instant::now())
+            }));
         let mut response = self.inner.dispatch(request).await?;
         if response.body.is_stream() {
-            response.body = Body::stream(Half {
-                body: response.body,
-                role: Role::Responses(ended, Handle::current()),
+            let runtime = Handle::current();
+            let mut body = DropGuard::new(response.body, move |body| {
+                runtime.spawn(discard_responses(body, ended));
             });
+            response.body = Body::from_fn(move |cx, amount| body.poll_part(cx, amount));
         }
         Ok(response)
     }
@@ -61,51 +57,19 @@ impl Dispatch for LikeTonic {
     }
 }
 
-struct Half {
-    body: Body,
-    role: Role,
-}
-
-/// Both halves share the time at which the requests have ended.
-enum Role {
-    Requests(Arc<SetOnce<Instant>>),
-    Responses(Arc<SetOnce<Instant>>, Handle),
-}
-
-impl BodyStream for Half {
-    fn poll_part(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        amount: Amount,
-    ) -> Poll<Result<Part>> {
-        self.body.poll_part(cx, amount)
-    }
-}
-
-impl Drop for Half {
-    fn drop(&mut self) {
-        if let Role::Requests(ended) = &self.role {
-            let _ = ended.set(Instant::now());
-        } else if let Role::Responses(ended, runtime) = &self.role {
-            let (ended, mut body) = (
-                Arc::clone(ended),
-                mem::replace(&mut self.body, Body::empty()),
-            );
-            runtime.spawn(async move {
-                let discard = async {
-                    while let Some(Ok(_)) = body.next().await {
-                        tokio::task::consume_budget().await;
-                    }
-                };
-                let sent = async {
-                    sleep_until(*ended.wait().await + LINGER).await;
-                };
-                select! {
-                    () = discard => {}
-                    () = sent => {}
-                }
-            });
+/// Reads the responses that the caller has dropped, until the requests have had time to arrive.
+async fn discard_responses(mut body: Body, requests_ended: Arc<SetOnce<Instant>>) {
+    let discard = async {
+        while let Some(Ok(_)) = body.next().await {
+            tokio::task::consume_budget().await;
         }
+    };
+    let sent = async {
+        sleep_until(*requests_ended.wait().await + LINGER).await;
+    };
+    select! {
+        () = discard => {}
+        () = sent => {}
     }
 }
 

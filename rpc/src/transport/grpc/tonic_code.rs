@@ -3,18 +3,13 @@
 //! Both directions convert between calls and HTTP messages with the code of the gRPC transport, but
 //! without a connection.
 
-use std::{
-    convert::Infallible,
-    error::Error as _,
-    iter::successors,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{convert::Infallible, error::Error as _, sync::Arc};
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use http::HeaderMap;
 use tonic::{body::Body, server::NamedService};
-use tower::{BoxError, Service, util::MapResponse};
+use tower::{BoxError, Service, ServiceExt as _, service_fn};
 
 use super::{
     client::Grpc,
@@ -23,10 +18,10 @@ use super::{
     tonic_client::LikeTonic,
 };
 use crate::{
-    dispatch::{BoxFuture, Channel},
+    dispatch::Channel,
     relay::Relay,
     server::Router,
-    status::Status,
+    status::{Status, causes},
 };
 
 impl Router {
@@ -50,10 +45,11 @@ impl Router {
         S::Future: Send,
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let service = MapResponse::new(service, |response: http::Response<B>| {
-            response.map(Body::new)
-        });
-        self.add_by_name(S::NAME, hosted(Arc::new(service)))
+        let call = move |request| {
+            let answer = service.clone().oneshot(request);
+            answer.map_ok(|response| response.map(Body::new)).boxed()
+        };
+        self.add_by_name(S::NAME, hosted(Arc::new(call)))
     }
 }
 
@@ -90,8 +86,10 @@ impl From<tonic::Status> for Status {
         if from.source().is_none() {
             return converted;
         }
-        let mut causes = successors(from.source(), |&cause| cause.source());
-        if causes.any(|cause| from.message().contains(&cause.to_string())) {
+        if causes(&from)
+            .skip(1)
+            .any(|cause| from.message().contains(&cause.to_string()))
+        {
             converted = converted.into_private();
         }
         // `Debug` of tonic's status shows the values.
@@ -112,24 +110,7 @@ impl From<Status> for tonic::Status {
 }
 
 /// The relay recognizes single messages, which iroh sends much faster than streams.
-fn hosted(service: Arc<dyn TonicService>) -> Channel {
-    Channel::new(Relay::new(Grpc::in_process(Hosted(service))))
-}
-
-#[derive(Clone)]
-struct Hosted(Arc<dyn TonicService>);
-
-impl Service<http::Request<Body>> for Hosted {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let service = Arc::clone(&self.0);
-        Box::pin(async move { Ok(answer_by_tonic(&*service, request).await) })
-    }
+fn hosted(service: Arc<TonicService>) -> Channel {
+    let service = service_fn(move |request| answer_by_tonic(service(request)));
+    Channel::new(Relay::new(Grpc::in_process(service)))
 }

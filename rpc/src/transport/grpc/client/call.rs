@@ -19,7 +19,7 @@ use http::{
     header::{CONTENT_TYPE, TE},
     uri::{Authority, PathAndQuery, Scheme},
 };
-use http_body::{Body as HttpBody, Frame};
+use http_body::Frame;
 use tokio::time::{self, Instant};
 
 use crate::{
@@ -50,8 +50,8 @@ use crate::{
 pub(crate) struct MessageOptions {
     accept: Vec<Encoding>,
     accept_header: Option<HeaderValue>,
-    send: Option<Encoding>,
-    user_agent: Option<HeaderValue>,
+    pub(super) send: Option<Encoding>,
+    pub(super) user_agent: Option<HeaderValue>,
 }
 
 impl Default for MessageOptions {
@@ -72,10 +72,6 @@ impl MessageOptions {
         self.accept = encodings.to_vec();
     }
 
-    pub(crate) fn set_send(&mut self, encoding: Encoding) {
-        self.send = Some(encoding);
-    }
-
     /// Returns whether requests may be compressed.
     pub(crate) fn encoding(&self, request: &Request) -> Option<Encoding> {
         request
@@ -87,14 +83,6 @@ impl MessageOptions {
 
     pub(crate) fn accepts_all(&self) -> bool {
         self.accept == Encoding::ALL
-    }
-
-    pub(crate) fn user_agent(&self) -> Option<HeaderValue> {
-        self.user_agent.clone()
-    }
-
-    pub(crate) fn set_user_agent(&mut self, user_agent: HeaderValue) {
-        self.user_agent = Some(user_agent);
     }
 }
 
@@ -281,16 +269,11 @@ impl PendingCall {
     ///
     /// # Errors
     /// Returns the status of the call if the call has already failed.
-    pub(crate) fn decode_response<B, G>(
+    pub(crate) fn decode_response<B: ReceivedBody, G: Send + Unpin + 'static>(
         self,
         response: http::Response<B>,
         guard: G,
-    ) -> impl Future<Output = Result<Response>> + Unpin
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn StdError + Send + Sync>>,
-        G: Send + Unpin + 'static,
-    {
+    ) -> impl Future<Output = Result<Response>> + Unpin {
         // The head is read before this function returns, so that the future is small.
         let ended = match self.read_head(response, guard) {
             Ok(Rest::One(mut one)) => return poll_fn(move |cx| one.poll(cx)).left_future(),
@@ -301,12 +284,11 @@ impl PendingCall {
         ended.right_future()
     }
 
-    fn read_head<B, G>(self, response: http::Response<B>, guard: G) -> Result<Rest<B, G>>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn StdError + Send + Sync>>,
-        G: Send + Unpin + 'static,
-    {
+    fn read_head<B: ReceivedBody, G: Send + Unpin + 'static>(
+        self,
+        response: http::Response<B>,
+        guard: G,
+    ) -> Result<Rest<B, G>> {
         let (parts, mut body) = response.into_parts();
         let Some(end) = status::read(&parts.headers) else {
             return self.read_body(&parts, None, body, guard);
@@ -343,18 +325,13 @@ impl PendingCall {
     }
 
     /// Begins to read a response whose status is in its trailers. The frame `first` was already taken from `body`.
-    fn read_body<B, G>(
+    fn read_body<B: ReceivedBody, G: Send + Unpin + 'static>(
         self,
         parts: &http::response::Parts,
         first: Option<Frame<Bytes>>,
         mut body: B,
         guard: G,
-    ) -> Result<Rest<B, G>>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn StdError + Send + Sync>>,
-        G: Send + Unpin + 'static,
-    {
+    ) -> Result<Rest<B, G>> {
         if parts.status != StatusCode::OK {
             let code = parts.status;
             return Ok(Rest::Unusual(Box::pin(async move {
@@ -450,13 +427,9 @@ impl PendingCall {
 }
 
 /// Returns the next frame that is not empty.
-async fn next_frame<B>(
+async fn next_frame<B: ReceivedBody>(
     body: &mut B,
-) -> Option<Result<Frame<Bytes>, Box<dyn StdError + Send + Sync>>>
-where
-    B: HttpBody<Data = Bytes> + Unpin,
-    B::Error: Into<Box<dyn StdError + Send + Sync>>,
-{
+) -> Option<Result<Frame<Bytes>, Box<dyn StdError + Send + Sync>>> {
     loop {
         match poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await? {
             Ok(frame) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
@@ -466,10 +439,7 @@ where
 }
 
 /// Returns the gRPC status in the trailers of a response with an HTTP error, if it arrives soon. It takes precedence over the HTTP status.
-async fn trailing_status<B>(mut body: B) -> Option<Status>
-where
-    B: HttpBody<Data = Bytes> + Unpin,
-{
+async fn trailing_status<B: ReceivedBody>(mut body: B) -> Option<Status> {
     let trailers = async {
         let mut left_bytes = MAX_PAGE_BYTES;
         loop {
@@ -505,11 +475,7 @@ struct One<B, G> {
     message: Option<Bytes>,
 }
 
-impl<B, G> One<B, G>
-where
-    B: HttpBody<Data = Bytes> + Unpin,
-    B::Error: Into<Box<dyn StdError + Send + Sync>>,
-{
+impl<B: ReceivedBody, G> One<B, G> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response>> {
         let got = loop {
             match (
@@ -598,7 +564,7 @@ mod tests {
 
     impl ReceivedBody for Frames {}
 
-    impl HttpBody for Frames {
+    impl http_body::Body for Frames {
         type Data = Bytes;
         type Error = Status;
 

@@ -4,12 +4,9 @@
 //! front of it, and it would close the connection when it reads them. Before that limit, the client sends a probe, and new calls wait for
 //! the answer. The server has then seen all earlier calls. A PING would not prove that, because `h2` answers it before it hands them over.
 
-use std::{
-    mem,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicUsize, Ordering::SeqCst},
 };
 
 use futures_util::{FutureExt as _, future::Shared};
@@ -57,20 +54,5 @@ impl Cancellations {
             probe.get_or_insert_with(begin).clone()
         };
         probe.await;
-    }
-}
-
-/// Counts its call as cancelled, unless the call is answered.
-pub(super) struct Unanswered<'a>(pub(super) &'a AtomicUsize);
-
-impl Unanswered<'_> {
-    pub(super) fn answered(self) {
-        mem::forget(self);
-    }
-}
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_add(1, SeqCst);
     }
 }

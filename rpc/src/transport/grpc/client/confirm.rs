@@ -21,8 +21,8 @@ use crate::{
     call::{Body, Method, Request, Response},
     metadata::Metadata,
     method::Priority,
+    platform::lock,
     status::{Result, Status},
-    transport::grpc::http2::lock,
 };
 
 /// Services of one server whose refusals are believed. A proxy may route each service elsewhere.

@@ -64,6 +64,7 @@ pub(crate) struct Settings {
     pub(crate) origin: Origin,
     pub(crate) options: Arc<MessageOptions>,
     pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) rules: PingRules,
     pub(crate) max_silence: Duration,
     pub(crate) tcp: Option<Tcp>,
     /// Whether a pool may send new calls to another connection while this one is silent.
@@ -93,7 +94,7 @@ struct Inner {
 
 impl GrpcConnection {
     /// Performs the HTTP/2 handshake on a byte stream.
-    pub(crate) async fn open<I>(io: I, settings: Settings, rules: PingRules) -> Result<Self, Error>
+    pub(crate) async fn open<I>(io: I, settings: Settings) -> Result<Self, Error>
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -103,6 +104,7 @@ impl GrpcConnection {
             max_silence,
             tcp,
             keep_alive,
+            rules,
             addresses,
             is_replaceable,
             link_name,
@@ -127,7 +129,7 @@ impl GrpcConnection {
         if let (Some(name), Some(authority)) = (link_name, &origin.authority)
             && send.is_extended_connect_protocol_enabled()
         {
-            let caller = (authority.clone(), options.user_agent());
+            let caller = (authority.clone(), options.user_agent.clone());
             let mut asked = Box::pin(request_link(send.clone(), &receive_buffer, caller, name));
             link = run_until(&mut connection, &receive_buffer, |cx| asked.poll_unpin(cx)).await?;
         }
@@ -650,13 +652,14 @@ mod tests {
             },
             options: Arc::default(),
             keep_alive: None,
+            rules: PingRules::default(),
             max_silence: Duration::MAX,
             tcp: None,
             is_replaceable: true,
             link_name: None,
             addresses: None,
         };
-        let opened = GrpcConnection::open(near, settings, PingRules::default());
+        let opened = GrpcConnection::open(near, settings);
         let connection = opened.await.unwrap();
         // Reads until the client has nothing more to send.
         let mut bytes = [0; SOCKET_BYTES];

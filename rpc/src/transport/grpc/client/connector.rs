@@ -92,7 +92,7 @@ impl GrpcConnector {
     #[must_use]
     pub fn new() -> Self {
         let mut options = MessageOptions::default();
-        options.set_user_agent(HeaderValue::from_static(USER_AGENT));
+        options.user_agent = Some(HeaderValue::from_static(USER_AGENT));
         Self {
             timeout: None,
             keep_alive: None,
@@ -143,6 +143,10 @@ impl GrpcConnector {
         Ok(self)
     }
 
+    fn authority_of<'a>(&'a self, peer: &'a GrpcPeer) -> &'a Authority {
+        self.origin.authority.as_ref().unwrap_or(&peer.authority)
+    }
+
     /// Puts a path before that of each method, for servers that are mounted below it.
     ///
     /// # Errors
@@ -163,7 +167,7 @@ impl GrpcConnector {
         let value = HeaderValue::from_str(format!("{application} {USER_AGENT}").trim_start());
         let invalid =
             |_| Status::invalid_argument("a user agent cannot contain control characters");
-        Arc::make_mut(&mut self.options).set_user_agent(value.map_err(invalid)?);
+        Arc::make_mut(&mut self.options).user_agent = Some(value.map_err(invalid)?);
         Ok(self)
     }
 
@@ -307,7 +311,7 @@ impl GrpcConnector {
         let peer = "http://localhost".parse()?;
         self.check(&peer)?;
         let settings = self.settings(&peer, None, &io);
-        let opened = GrpcConnection::open(io, settings, self.ping_rules.clone()).await;
+        let opened = GrpcConnection::open(io, settings).await;
         opened.map_err(|error| Status::unavailable(error.to_string()))
     }
 
@@ -346,17 +350,12 @@ impl GrpcConnector {
             let socket = socket.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             let (from, stream) = (socket.address(), SimulatedTcp::new(socket));
             let settings = self.settings(peer, Some((from, to)), &stream);
-            let opened = GrpcConnection::open(stream, settings, self.ping_rules.clone());
+            let opened = GrpcConnection::open(stream, settings);
             return Box::pin(Arc::clone(process).run(opened)).await;
         }
         if let Some(local) = &peer.local {
             let stream = local.open().await?;
-            return GrpcConnection::open(
-                stream,
-                self.settings(peer, None, &()),
-                self.ping_rules.clone(),
-            )
-            .await;
+            return GrpcConnection::open(stream, self.settings(peer, None, &())).await;
         }
         let proxy = self.proxy(peer)?;
         let addresses = match (&proxy, peer.address) {
@@ -400,19 +399,14 @@ impl GrpcConnector {
         Settings {
             origin: Origin {
                 scheme: Some(peer.scheme.clone()),
-                authority: Some(
-                    self.origin
-                        .authority
-                        .as_ref()
-                        .unwrap_or(&peer.authority)
-                        .clone(),
-                ),
+                authority: Some(self.authority_of(peer).clone()),
                 prefix: self.origin.prefix.clone(),
             },
             options: Arc::clone(&self.options),
             keep_alive: self
                 .keep_alive
                 .or_else(|| needs_pings().then(|| KeepAlive::within(max_silence))),
+            rules: self.ping_rules.clone(),
             max_silence,
             tcp,
             addresses,
@@ -447,17 +441,12 @@ impl GrpcConnector {
             &stream,
         );
         if !peer.is_tls() {
-            return GrpcConnection::open(stream, settings, self.ping_rules.clone()).await;
+            return GrpcConnection::open(stream, settings).await;
         }
         #[cfg(feature = "grpc-tls")]
         if let Some(tls) = &self.tls {
             let opened = async {
-                let host = self
-                    .origin
-                    .authority
-                    .as_ref()
-                    .unwrap_or(&peer.authority)
-                    .host();
+                let host = self.authority_of(peer).host();
                 let (stream, key) = tls.connect(host.trim_matches(['[', ']']), stream).await?;
                 // Checked before anything is sent on the stream.
                 if let Err(problem) = peer.pins.check(key.as_ref()) {
@@ -465,7 +454,7 @@ impl GrpcConnector {
                     return Err(problem.into());
                 }
                 progress.made();
-                GrpcConnection::open(stream, settings, self.ping_rules.clone()).await
+                GrpcConnection::open(stream, settings).await
             };
             return opened.await.inspect_err(|error| {
                 if is_certificate_refusal(&**error) {
@@ -571,10 +560,17 @@ impl GrpcPeer {
 
     pub(crate) fn local(target: LocalTarget) -> Self {
         Self {
-            scheme: Scheme::HTTP,
-            authority: Authority::from_static("localhost"),
-            address: None,
             local: Some(target),
+            ..Self::new(Scheme::HTTP, Authority::from_static("localhost"))
+        }
+    }
+
+    fn new(scheme: Scheme, authority: Authority) -> Self {
+        Self {
+            scheme,
+            authority,
+            address: None,
+            local: None,
             pins: Pins::default(),
         }
     }
@@ -691,16 +687,11 @@ impl GrpcPeer {
 /// Creates an address without TLS.
 impl From<SocketAddr> for GrpcPeer {
     fn from(address: SocketAddr) -> Self {
-        Self {
-            scheme: Scheme::HTTP,
-            authority: address
-                .to_string()
-                .parse()
-                .expect("an address and a port are an authority"),
-            address: None,
-            local: None,
-            pins: Pins::default(),
-        }
+        let authority = address.to_string().parse();
+        Self::new(
+            Scheme::HTTP,
+            authority.expect("an address and a port are an authority"),
+        )
     }
 }
 
@@ -746,13 +737,7 @@ impl TryFrom<Uri> for GrpcPeer {
         if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
             return Err(invalid("it has a path"));
         }
-        Ok(Self {
-            scheme,
-            authority: authority.clone(),
-            address: None,
-            local: None,
-            pins: Pins::default(),
-        })
+        Ok(Self::new(scheme, authority.clone()))
     }
 }
 

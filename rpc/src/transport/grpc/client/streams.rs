@@ -2,23 +2,19 @@
 
 use std::{
     future::poll_fn,
+    mem::DropGuard,
     pin::Pin,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::Arc,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
     task::{Context, Waker},
 };
 
 use bytes::Bytes;
-use h2::{
-    SendStream,
-    client::{ResponseFuture, SendRequest},
-};
+use h2::client::{ResponseFuture, SendRequest};
 use sync_wrapper::SyncWrapper;
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    call::{MessageOptions, Origin, PendingCall, encode_request},
-    cancellations::Unanswered,
-};
+use super::call::{MessageOptions, Origin, PendingCall, encode_request};
 use crate::oneway::Delivery;
 use crate::{
     call::{Request, Response},
@@ -60,7 +56,8 @@ impl Streams {
         let mut on_sent = request.is_oneway().then(|| Delivery::on_sent(&request));
         let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
-        let unanswered = Unanswered(&self.cancelled);
+        // Counts the call as cancelled, unless the call is answered.
+        let unanswered = DropGuard::new(&*self.cancelled, |count| _ = count.fetch_add(1, SeqCst));
         let pumping = &mut pump;
         let head = poll_fn(move |cx| {
             pumping.take_if(|pump| pump.poll(cx).is_ready());
@@ -71,7 +68,7 @@ impl Streams {
             Pin::new(&mut response).poll(cx)
         });
         let head = head.await;
-        unanswered.answered();
+        DropGuard::dismiss(unanswered);
         let head = self.head(head, &started.pending, started.written_before)?;
         let mut guard = Some(guard);
         let mut held = None;
@@ -83,8 +80,11 @@ impl Streams {
                 drop(guard);
             });
         }
-        // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task.
-        let sending = pump.map(|pump| Sending::spawn(&self.runtime, pump));
+        // The remaining requests are sent while the caller reads the responses. Dropping the responses stops the task, and `h2` resets the
+        // stream.
+        let sending = pump.map(|mut pump| {
+            AbortOnDropHandle::new(self.runtime.spawn(poll_fn(move |cx| pump.poll(cx))))
+        });
         started
             .pending
             .decode_response(head, (sending, guard, held))
@@ -105,7 +105,19 @@ impl Streams {
         if let Some(name) = sequence {
             head.headers.insert(LINE, name.into());
         }
-        let (started, stream) = self.open(http::Request::from_parts(head, ()), pending)?;
+        let written_before = self.receive_buffer.traffic().written_bytes();
+        // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
+        // `poll_ready`.
+        let (response, stream) = self
+            .send
+            .clone()
+            .send_request(http::Request::from_parts(head, ()), false)
+            .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
+        let started = Started {
+            pending,
+            response,
+            written_before,
+        };
         let mut pump = Pump::new(stream, body);
         pump.awaits_room = sequence.is_some();
         // A single small message is passed on at once. If the pump must wait, the caller polls it again with its own waker.
@@ -129,28 +141,6 @@ impl Streams {
             .with_not_accepted()),
             _ => Ok(()),
         }
-    }
-
-    #[inline]
-    fn open(
-        &self,
-        head: http::Request<()>,
-        pending: PendingCall,
-    ) -> Result<(Started, SendStream<Bytes>)> {
-        let written_before = self.receive_buffer.traffic().written_bytes();
-        // Each clone of the handle can hold one waiting call. This clone is new and holds none, so it is ready without a call of
-        // `poll_ready`.
-        let (response, stream) = self
-            .send
-            .clone()
-            .send_request(head, false)
-            .map_err(|error| status::of_error(error, pending.path(), Sent::No))?;
-        let started = Started {
-            pending,
-            response,
-            written_before,
-        };
-        Ok((started, stream))
     }
 
     #[inline]
@@ -182,20 +172,4 @@ struct Started {
     response: ResponseFuture,
     /// Bytes that the connection had written before the request.
     written_before: usize,
-}
-
-/// Task that sends the remaining requests of a call. Dropping it stops the task, and `h2` resets the stream.
-struct Sending(AbortHandle);
-
-impl Sending {
-    fn spawn(runtime: &Handle, mut pump: Box<Pump<Outbound>>) -> Self {
-        let sending = runtime.spawn(async move { poll_fn(|cx| pump.poll(cx)).await });
-        Self(sending.abort_handle())
-    }
-}
-
-impl Drop for Sending {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }

@@ -108,7 +108,7 @@ impl<S> Grpc<S> {
     /// Compresses requests with `encoding`, which the server must support.
     #[must_use]
     pub fn send_compressed(mut self, encoding: Encoding) -> Self {
-        Arc::make_mut(&mut self.options).set_send(encoding);
+        Arc::make_mut(&mut self.options).send = Some(encoding);
         self
     }
 }

@@ -25,7 +25,7 @@ pub(super) use self::{
     settings::{MIN_UNSEEN_CANCELLED, client_builder, server_builder},
     silence::SilenceMonitor,
     stream::{Pump, ReceivedBody, RecvBody},
-    traffic::{ClientSocket, lock},
+    traffic::ClientSocket,
     turn::LastTurn,
     windows::Windows,
 };

@@ -24,9 +24,10 @@ use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
 use h2::{RecvStream, client::ResponseFuture};
 
-use super::traffic::{ClientSocket, Traffic, add, lock};
+use super::traffic::{ClientSocket, Traffic, add};
 use crate::{
     call::{Allowance, Charge},
+    platform::lock,
     status::Status,
 };
 

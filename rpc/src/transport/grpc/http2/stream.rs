@@ -16,8 +16,9 @@ use http_body::{Body as HttpBody, Frame};
 
 use super::{
     receive_buffer::{Discarded, Incoming, ReceiveBuffer},
-    traffic::{Traffic, lock},
+    traffic::Traffic,
 };
+use crate::{platform::lock, status::causes};
 
 /// The incoming body of an HTTP/2 stream. Reading the body opens the peer's flow-control window.
 pub(crate) struct RecvBody {
@@ -28,8 +29,10 @@ pub(crate) struct RecvBody {
     is_response: bool,
 }
 
-/// Optional operations of a received body.
-pub(crate) trait ReceivedBody {
+/// A received body, and its optional operations.
+pub(crate) trait ReceivedBody:
+    HttpBody<Data = Bytes, Error: Into<Box<dyn StdError + Send + Sync>>> + Send + Unpin + 'static
+{
     /// Announces that the reader may pause from now on. The default implementation does nothing.
     fn may_stall(&mut self) {}
 
@@ -119,17 +122,23 @@ impl RecvBody {
             other => other,
         };
     }
+}
 
-    fn poll_next(
-        &mut self,
+impl HttpBody for RecvBody {
+    type Data = Bytes;
+    type Error = Box<dyn StdError + Send + Sync>;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, <Self as HttpBody>::Error>>> {
-        let traffic = self.receive_buffer.traffic();
-        let polled = match &mut self.stream {
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let this = self.get_mut();
+        let traffic = this.receive_buffer.traffic();
+        let polled = match &mut this.stream {
             Incoming::Direct(stream) => {
                 let polled = poll_stream(stream, traffic, cx);
                 if polled.is_pending() {
-                    self.buffer(Some(cx.waker()));
+                    this.buffer(Some(cx.waker()));
                 }
                 polled
             }
@@ -153,24 +162,12 @@ impl RecvBody {
             // A server that does not need the rest of a request resets the stream with `NO_ERROR` after its complete response. A request
             // that ends so is incomplete: its client has stopped, or this server has closed the connection.
             Poll::Ready(Some(Err(error)))
-                if self.is_response && error.reason() == Some(Reason::NO_ERROR) =>
+                if this.is_response && error.reason() == Some(Reason::NO_ERROR) =>
             {
                 Poll::Ready(None)
             }
-            polled => polled.map_err(|error| self.receive_buffer.traffic().explained(error)),
+            polled => polled.map_err(|error| this.receive_buffer.traffic().explained(error)),
         }
-    }
-}
-
-impl HttpBody for RecvBody {
-    type Data = Bytes;
-    type Error = Box<dyn StdError + Send + Sync>;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.get_mut().poll_next(cx)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -343,12 +340,7 @@ where
 /// Returns the HTTP/2 reason among the sources of an error, or `INTERNAL_ERROR`.
 fn reason_of(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Reason {
     let error = error.into();
-    let mut source: Option<&(dyn StdError + 'static)> = Some(&*error);
-    while let Some(error) = source {
-        if let Some(reason) = error.downcast_ref().and_then(h2::Error::reason) {
-            return reason;
-        }
-        source = error.source();
-    }
-    Reason::INTERNAL_ERROR
+    causes(&*error)
+        .find_map(|it| it.downcast_ref().and_then(h2::Error::reason))
+        .unwrap_or(Reason::INTERNAL_ERROR)
 }

@@ -5,7 +5,7 @@ use std::{
     error::Error as StdError,
     fmt, io,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex,
         atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
@@ -19,7 +19,7 @@ use super::{
     flood::FloodGuard,
     frame_scanner::{FrameScanner, GoAway, Seen},
 };
-use crate::peers;
+use crate::{peers, platform::lock};
 
 /// Maximum number of streams whose frames are read while the peer does not read. For each of these streams, `h2` may have queued a
 /// RST_STREAM, without a limit of its own (RUSTSEC-2024-0003). Above this number, reading pauses until the peer reads.
@@ -74,10 +74,6 @@ pub(crate) enum ClientSocket {
     Plain,
     /// A failed write may have sent a part of the data.
     Tls,
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Adds to a counter that only one task writes. A separate load and store is cheaper than an atomic addition.

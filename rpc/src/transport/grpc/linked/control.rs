@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::unsent::{Data, guarded};
 use crate::{
     link::{Broken, CloseCode},
-    platform::lock,
+    platform::{lock, until},
     transport::grpc::http2::{ReceiveBuffer, RecvBody},
 };
 
@@ -104,13 +104,7 @@ impl<B: Data> Control<B> {
 
     /// Waits until the link has ended.
     pub(super) async fn ended(&self) -> Broken {
-        loop {
-            let changed = self.changed.waiters.notified();
-            match self.end() {
-                Some(end) => return end,
-                None => changed.await,
-            }
-        }
+        until(&self.changed.waiters, || self.end()).await
     }
 
     /// Ends the link, and tells the peer why. Only the first call has an effect.

@@ -1,6 +1,7 @@
 //! [`Unsent`]: the bytes of a stream that `h2` has taken and not written. `h2` drops its data when it has written or discarded it.
 
 use std::{
+    mem::DropGuard,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::SeqCst},
@@ -11,6 +12,8 @@ use std::{
 use bytes::{Buf, Bytes};
 use futures_util::task::AtomicWaker;
 
+use crate::call::guarded_bytes;
+
 /// The type in which `h2` takes the data of one side.
 pub(crate) trait Data: Buf + From<Bytes> + Send + Sync + 'static {}
 
@@ -18,22 +21,7 @@ impl<B: Buf + From<Bytes> + Send + Sync + 'static> Data for B {}
 
 /// Returns data that drops `guard` when it is dropped.
 pub(super) fn guarded<B: Data>(data: Bytes, guard: impl Send + 'static) -> B {
-    struct Guarded<G> {
-        data: Bytes,
-        _guard: G,
-    }
-
-    impl<G> AsRef<[u8]> for Guarded<G> {
-        fn as_ref(&self) -> &[u8] {
-            &self.data
-        }
-    }
-
-    Bytes::from_owner(Guarded {
-        data,
-        _guard: guard,
-    })
-    .into()
+    guarded_bytes(data, guard).into()
 }
 
 pub(super) struct Unsent {
@@ -53,10 +41,14 @@ impl Unsent {
     }
 
     /// Counts bytes until the guard is dropped.
-    pub(super) fn count(self: &Arc<Self>, bytes: usize) -> Counted {
+    pub(super) fn count(self: &Arc<Self>, bytes: usize) -> impl Send + use<> {
         self.bytes.fetch_add(bytes, SeqCst);
         self.connection_bytes.fetch_add(bytes, SeqCst);
-        Counted(Arc::clone(self), bytes)
+        DropGuard::new(Arc::clone(self), move |unsent| {
+            unsent.connection_bytes.fetch_sub(bytes, SeqCst);
+            unsent.bytes.fetch_sub(bytes, SeqCst);
+            unsent.writer.wake();
+        })
     }
 
     /// Completes when the stream has no more bytes than `limit` allows for the bytes of the connection.
@@ -73,16 +65,5 @@ impl Unsent {
             }
         }
         Poll::Ready(())
-    }
-}
-
-pub(super) struct Counted(Arc<Unsent>, usize);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let Self(unsent, bytes) = self;
-        unsent.connection_bytes.fetch_sub(*bytes, SeqCst);
-        unsent.bytes.fetch_sub(*bytes, SeqCst);
-        unsent.writer.wake();
     }
 }

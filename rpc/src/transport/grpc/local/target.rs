@@ -95,15 +95,14 @@ impl LocalTarget {
             name,
             open,
             streams: TaskTracker::new(),
-            is_child: child.is_some(),
-            child: child.unwrap_or_default(),
+            child,
         }))
     }
 
     /// Returns whether the program opens the streams itself, and may keep them in memory.
     #[cfg(feature = "testing")]
     pub(crate) fn is_own_stream(&self) -> bool {
-        matches!(self, Self::Stream(opener) if !opener.is_child)
+        matches!(self, Self::Stream(opener) if opener.child.is_none())
     }
 
     /// Returns the path of a socket that has a file.
@@ -129,7 +128,8 @@ impl LocalTarget {
         };
         opener.streams.close();
         let _ = timeout(GRACE + Duration::from_secs(1), opener.streams.wait()).await;
-        let fate = lock(&lock(&opener.child)).clone();
+        let child = opener.child.as_ref();
+        let fate = child.map_or_default(|it| lock(&lock(it)).clone());
         let how = match &fate {
             Fate::NoServer | Fate::Succeeded => return Ok(()),
             Fate::Running => "still runs, because it has calls in flight; end them before `close`",
@@ -174,12 +174,6 @@ impl LocalTarget {
                 Ok(Box::new(StrayOutput::new(io, opener.streams.token())))
             }
         }
-    }
-}
-
-impl fmt::Debug for LocalTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 
@@ -295,12 +289,8 @@ pub(crate) struct Opener {
     open: Open,
     /// Counts the open streams and the running children.
     streams: TaskTracker,
-    child: Arc<Latest>,
-    #[cfg_attr(
-        not(feature = "testing"),
-        allow(dead_code, reason = "only a simulation refuses children")
-    )]
-    is_child: bool,
+    /// `None` for a stream of the program.
+    child: Option<Arc<Latest>>,
 }
 
 /// The fate of the child that was started last.

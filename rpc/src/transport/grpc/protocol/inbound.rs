@@ -16,7 +16,6 @@ use http_body::Body as HttpBody;
 use super::{
     encoding::Encoding,
     frame::{BadFlag, Deframer, Prefix},
-    outbound::Side,
     status::{self, CallContext, DETAILS_MARK, Sent},
     timeout::CallDeadline,
 };
@@ -24,8 +23,9 @@ use crate::call::{Amount, Part};
 use crate::{
     call::{Batch, BodyStream, CallMemory, Compression, Intake, Method, check_size},
     metadata::Metadata,
+    observe::Side,
     proto::encoded_limit_bytes,
-    status::{Result, Status},
+    status::{Result, Status, causes},
     transport::grpc::http2::{Discarded, ReceivedBody},
 };
 
@@ -396,14 +396,7 @@ where
 
 /// Returns the error of this type among the sources of an error.
 fn cause<'e, E: StdError + 'static>(error: &'e (dyn StdError + 'static)) -> Option<&'e E> {
-    let mut source = Some(error);
-    while let Some(error) = source {
-        if let Some(cause) = error.downcast_ref() {
-            return Some(cause);
-        }
-        source = error.source();
-    }
-    None
+    causes(error).find_map(|it| it.downcast_ref())
 }
 
 impl<B> BodyStream for Requests<B>

@@ -18,6 +18,6 @@ pub(super) use self::inbound::Malformed;
 pub(super) use self::{
     frame::{PREFIX_BYTES, is_one_message},
     inbound::{Inbound, Requests, Responses},
-    outbound::{Cancelled, Outbound, Side},
+    outbound::{Cancelled, Outbound},
 };
-pub(crate) use crate::call::encoding;
+pub(crate) use crate::{call::encoding, observe::Side};

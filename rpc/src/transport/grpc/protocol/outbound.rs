@@ -21,6 +21,7 @@ use super::{
 use crate::size_limits::SizeLimits;
 use crate::{
     call::{Batch, Body, Compression, CompressionChoice, Method, check_size},
+    observe::Side,
     platform::has_workers,
     server::{panicked, too_many_trailers},
     status::{Result, Status},
@@ -42,6 +43,7 @@ pub(crate) struct Outbound {
     encoding: Option<Encoding>,
     /// The sender's choice for each message whether it is compressed.
     compression: Option<Arc<Compression>>,
+    /// The side that sends.
     side: Side,
     deadline: Option<Instant>,
     /// Remaining messages of the last batch.
@@ -56,13 +58,6 @@ pub(crate) struct Outbound {
     sizes: SizeLimits,
     /// Whether the client reads long details of a status from a message.
     sends_long_details: bool,
-}
-
-/// The side that sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
-    Client,
-    Server,
 }
 
 impl Outbound {
@@ -319,15 +314,6 @@ impl http_body::Body for Outbound {
                 && self.chunk.is_empty()
                 && self.message.is_none()
                 && matches!(self.end, Some(Ok(()))))
-    }
-}
-
-impl fmt::Debug for Outbound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outbound")
-            .field("side", &self.side)
-            .field("done", &self.done)
-            .finish_non_exhaustive()
     }
 }
 

@@ -17,7 +17,7 @@ use crate::size_limits::SizeLimits;
 use crate::{
     code::Code,
     metadata::Metadata,
-    status::{Detail, Result, Status},
+    status::{Detail, Result, Status, causes},
     wire::{StatusHead, limits::CUT_MARK},
 };
 
@@ -298,8 +298,7 @@ pub(crate) fn of_error(
     let mut code = Code::Unavailable;
     let mut by_deadline = false;
     let mut text = error.to_string();
-    let mut source: Option<&(dyn StdError + 'static)> = Some(&*error);
-    while let Some(error) = source {
+    for error in causes(&*error) {
         if error.is::<tonic::ConnectError>()
             || error
                 .downcast_ref::<hyper::Error>()
@@ -335,7 +334,6 @@ pub(crate) fn of_error(
         if !text.contains(&says) {
             text = format!("{text}: {says}");
         }
-        source = error.source();
     }
     if by_deadline {
         return call.expired().with_source(error);

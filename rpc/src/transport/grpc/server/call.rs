@@ -2,15 +2,12 @@
 //! not depend on how HTTP messages are transported.
 
 use std::{
-    error::Error as StdError,
-    fmt,
     future::ready,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     task::{Context, Poll, Waker},
 };
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method as HttpMethod, StatusCode,
@@ -18,7 +15,6 @@ use http::{
     request::Parts,
     uri::PathAndQuery,
 };
-use http_body::Body as HttpBody;
 use tokio::time::Instant;
 
 use super::caller::Callers;
@@ -42,9 +38,7 @@ use crate::{
         protocol::{
             Inbound, Outbound, Requests, Side, claim,
             encoding::{self, Encoding},
-            headers::{
-                self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, GRPC_TIMEOUT, OfRequest, priority_name,
-            },
+            headers::{self, GRPC_ACCEPT_ENCODING, GRPC_ENCODING, OfRequest, priority_name},
             status, timeout,
         },
     },
@@ -176,19 +170,14 @@ impl Admitted {
 /// Handles a request. Requests that are not gRPC receive an HTTP error, and all others a gRPC status.
 ///
 /// The request is read before this function returns. The future is therefore small, and cheap to allocate and to move.
-pub(crate) fn answer<'a, D, B>(
+pub(crate) fn answer<'a, D: Dispatch, B: ReceivedBody>(
     dispatch: &'a D,
     options: &'a MessageOptions,
     peer: Peer,
     callers: &Callers,
     admitted: Admitted,
     request: http::Request<B>,
-) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B>
-where
-    D: Dispatch,
-    B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn StdError + Send + Sync>>,
-{
+) -> impl Future<Output = http::Response<Outbound>> + use<'a, D, B> {
     match read_call(dispatch, options, peer, callers, admitted, request) {
         Ok((request, memory, reply)) => {
             execute(request, memory, |request| dispatch.dispatch(request))
@@ -203,33 +192,16 @@ where
 ///
 /// # Errors
 /// Returns the response to a request that does not reach a handler.
-fn read_call<'a, D, B>(
+fn read_call<'a, D: Dispatch, B: ReceivedBody>(
     dispatch: &D,
     options: &'a MessageOptions,
     peer: Peer,
     callers: &Callers,
     mut admitted: Admitted,
     request: http::Request<B>,
-) -> Result<(Request, Option<CallMemory>, Reply<'a>), Box<http::Response<Outbound>>>
-where
-    D: Dispatch,
-    B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn StdError + Send + Sync>>,
-{
+) -> Result<(Request, Option<CallMemory>, Reply<'a>), Box<http::Response<Outbound>>> {
     let (parts, body) = request.into_parts();
-    match content_type(&parts.method, &parts.headers) {
-        ContentType::Grpc => {}
-        ContentType::OtherCodec(name) => {
-            let message = format!("the server accepts only protobuf messages, not {name:?}");
-            return Err(refused(&Status::unimplemented(message)).into());
-        }
-        ContentType::NotGrpc(status, name, value) => {
-            let mut response = http::Response::new(Outbound::nothing());
-            *response.status_mut() = status;
-            response.headers_mut().insert(name, value);
-            return Err(response.into());
-        }
-    }
+    check_content_type(&parts.method, &parts.headers)?;
     if let Some(status) = admitted.refusal.take() {
         return Err(refused(&status).into());
     }
@@ -526,14 +498,10 @@ impl Head {
     }
 }
 
-/// Reads the deadline of a call from its headers.
+/// Reads the deadline of a call from its header `grpc-timeout`.
 ///
 /// # Errors
 /// Returns `INTERNAL` if the timeout is malformed, and `DEADLINE_EXCEEDED` if it is zero.
-pub(crate) fn deadline(block: &HeaderMap, method: &Method) -> Result<Option<Instant>> {
-    deadline_of(headers::find(block, &GRPC_TIMEOUT), method)
-}
-
 #[inline]
 fn deadline_of(timeout: Option<&HeaderValue>, method: &Method) -> Result<Option<Instant>> {
     let Some(value) = timeout else {
@@ -556,32 +524,42 @@ fn deadline_of(timeout: Option<&HeaderValue>, method: &Method) -> Result<Option<
     Ok(Instant::now().checked_add(timeout))
 }
 
-enum ContentType {
-    Grpc,
-    OtherCodec(String),
-    /// An HTTP error, with a header that names the accepted value.
-    NotGrpc(StatusCode, HeaderName, HeaderValue),
-}
-
-fn content_type(method: &HttpMethod, block: &HeaderMap) -> ContentType {
-    let not_grpc = ContentType::NotGrpc(
-        StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        ACCEPT,
-        headers::CONTENT_TYPE,
-    );
+/// Refuses a request that is not gRPC with protobuf.
+fn check_content_type(
+    method: &HttpMethod,
+    block: &HeaderMap,
+) -> Result<(), Box<http::Response<Outbound>>> {
+    // An HTTP error, with a header that names the accepted value.
+    let not_grpc = |status, name: HeaderName, value| {
+        let mut response = http::Response::new(Outbound::nothing());
+        *response.status_mut() = status;
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+        Err(response.into())
+    };
+    let unsupported = || {
+        not_grpc(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            ACCEPT,
+            "application/grpc",
+        )
+    };
     let value = headers::find(block, &CONTENT_TYPE);
     if !value.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
-        return not_grpc;
+        return unsupported();
     }
     if method != HttpMethod::POST {
-        let post = HeaderValue::from_static("POST");
-        return ContentType::NotGrpc(StatusCode::METHOD_NOT_ALLOWED, ALLOW, post);
+        return not_grpc(StatusCode::METHOD_NOT_ALLOWED, ALLOW, "POST");
     }
-    match value.and_then(headers::other_codec) {
-        Some(codec) => ContentType::OtherCodec(shortened(codec)),
-        None if headers::is_grpc(value) => ContentType::Grpc,
+    match value.and_then(headers::other_codec).map(shortened) {
+        Some(name) => {
+            let message = format!("the server accepts only protobuf messages, not {name:?}");
+            Err(refused(&Status::unimplemented(message)).into())
+        }
+        None if headers::is_grpc(value) => Ok(()),
         // A different content type with the same beginning, such as gRPC-Web.
-        None => not_grpc,
+        None => unsupported(),
     }
 }
 
@@ -596,12 +574,4 @@ fn shortened(value: &[u8]) -> String {
     const MAX_ECHO_BYTES: usize = 64;
     let end = value.len().min(MAX_ECHO_BYTES);
     String::from_utf8_lossy(&value[..end]).into_owned()
-}
-
-impl fmt::Debug for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Status(status) | Self::Encoding(status) => status.fmt(f),
-        }
-    }
 }

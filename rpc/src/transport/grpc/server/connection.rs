@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-
-use http_body::Body as HttpBody;
-use tokio::{sync::Notify, time::sleep};
+use tokio::{sync::SetOnce, time::sleep};
 
 use super::{
     call::Admitted,
@@ -53,10 +50,9 @@ pub(crate) struct ConnectionContext {
     /// Set by a call that waits until its response is written.
     pub(crate) has_large_response: AtomicBool,
     /// Notifies the calls in flight that they are aborted.
-    pub(crate) abort: Arc<Notify>,
+    pub(crate) abort: Arc<SetOnce<()>>,
     #[cfg(feature = "grpc-web")]
     drains: AtomicBool,
-    is_aborted: AtomicBool,
 }
 
 impl ConnectionContext {
@@ -112,7 +108,6 @@ impl ConnectionContext {
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),
-            is_aborted: AtomicBool::new(false),
         };
         (Arc::new(connection), presence)
     }
@@ -172,21 +167,17 @@ impl ConnectionContext {
 
     /// Returns the shutdown sequence of the connection. Before it drains, the connection waits for another call for at most `max_wait`.
     pub(crate) fn shutdown(&self, max_wait: Duration) -> ConnectionShutdown {
-        let Self { shared, .. } = self;
-        if self.refusal.is_some() {
-            ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
+        let server = self.shared.admission.shutdown().0;
+        let shutdown = if self.refusal.is_some() {
+            return ConnectionShutdown::of_unknown_peer(server);
         } else if self.is_unknown() {
-            ConnectionShutdown::of_unknown_peer(shared.admission.shutdown().0)
-                .ending_with(self.session.clone())
+            ConnectionShutdown::of_unknown_peer(server)
+        } else if self.callers.socket.is_irreplaceable {
+            ConnectionShutdown::new(server, MaxAge::default(), max_wait)
         } else {
-            let max_age = if self.callers.socket.is_irreplaceable {
-                MaxAge::default()
-            } else {
-                shared.max_age
-            };
-            ConnectionShutdown::new(shared.admission.shutdown().0, max_age, max_wait)
-                .ending_with(self.session.clone())
-        }
+            ConnectionShutdown::new(server, self.shared.max_age, max_wait)
+        };
+        shutdown.ending_with(self.session.clone())
     }
 
     /// Logs that a response was ended because its client does not read it. `limit` is the limit for all unread responses.
@@ -214,35 +205,25 @@ impl ConnectionContext {
     /// Ends the calls in flight with `UNAVAILABLE` and rejects further calls.
     pub(crate) fn abort(&self) {
         tracing::debug!(peer = %self.peer, "the grace period of a connection is over; aborting its calls in flight");
-        self.is_aborted.store(true, Ordering::Relaxed);
-        self.abort.notify_waiters();
+        let _ = self.abort.set(());
     }
 
     /// Waits until the calls in flight are aborted. Returns immediately if this has already happened.
     pub(crate) async fn aborted(&self) {
-        // The future is created before the flag is read, and `abort` sets the flag before it notifies. So either the flag is set, or the
-        // future receives the notification.
-        let abort = self.abort.notified();
-        if !self.is_aborted() {
-            abort.await;
-        }
+        self.abort.wait().await;
     }
 
     /// Returns whether the calls were aborted and further calls are rejected.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.is_aborted.load(Ordering::Relaxed)
+        self.abort.initialized()
     }
 
     /// Responds to a request.
-    pub(crate) fn answer<B>(
+    pub(crate) fn answer<B: ReceivedBody>(
         &self,
         admitted: Admitted,
         request: http::Request<B>,
-    ) -> impl Future<Output = http::Response<ResponseBody>>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> impl Future<Output = http::Response<ResponseBody>> {
         let protocols = Protocols {
             shared: &self.shared,
             router: &self.router,

@@ -368,11 +368,8 @@ impl GrpcServer {
 
     fn into_state(self) -> Arc<ServerState> {
         let options = MessageOptions::new(self.accept, self.send, self.max_request_bytes);
-        let mut shared = ServerState::new(self.router, options, self.config);
+        let mut shared = ServerState::new(self.router, options, self.config, self.max_unread_bytes);
         shared.max_age = self.max_age;
-        shared
-            .admission
-            .change_limits(|limits| limits.unread_bytes.max = self.max_unread_bytes);
         #[cfg(feature = "grpc-web")]
         {
             shared.web = self.web;
@@ -464,9 +461,7 @@ async fn accept_all<L: Listener>(
     let until = loop {
         select! {
             accepted = listener.accept() => match accepted {
-                Ok((io, peer)) => {
-                    platform::spawn(accept(shared.open(), security.clone(), io, peer));
-                }
+                Ok((io, peer)) => accept(&shared, &security, io, peer),
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
                     if let Some(left_out) = failed.permit() {
@@ -484,9 +479,7 @@ async fn accept_all<L: Listener>(
     let enough = Instant::now() + LONGEST_PAUSE;
     while Instant::now() < enough {
         match timeout(LAST_ACCEPT, listener.accept()).await {
-            Ok(Ok((io, peer))) => {
-                platform::spawn(accept(shared.open(), security.clone(), io, peer));
-            }
+            Ok(Ok((io, peer))) => accept(&shared, &security, io, peer),
             Ok(Err(error)) if is_of_one_connection(&error) => {}
             Ok(Err(_)) | Err(_) => break,
         }

@@ -4,10 +4,10 @@
 //! Each stage has its own limit, and connections over the limit wait. Before its first bytes, a connection occupies only a socket. A silent
 //! client therefore takes no capacity from other clients.
 
-use std::{future::Future, io, time::Duration};
+use std::{future::Future, io, sync::Arc, time::Duration};
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::AsyncRead,
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
@@ -16,17 +16,13 @@ use super::caller::of_socket;
 #[cfg(feature = "grpc-web")]
 use super::http1;
 use super::{
-    connection::UNKNOWN_PEER,
-    http2,
-    refusal::refuse,
-    shutdown::STALL_TIMEOUT,
-    state::{OpenConnection, ServerState},
+    connection::UNKNOWN_PEER, http2, refusal::refuse, shutdown::STALL_TIMEOUT, state::ServerState,
 };
 use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
-    admission::{ClientGroup, Full, PendingConnection, Permit, Refusal},
+    admission::{ClientGroup, Full, Open, PendingConnection, Permit, Refusal},
     call::HttpCaller,
     status::OneLine,
 };
@@ -35,7 +31,7 @@ use crate::{
     link::drain_begins,
     transport::grpc::{
         config::{GrpcConfig, PLACE_TIMEOUT},
-        socket::{PathAuthority, Rewind},
+        socket::{Duplex, PathAuthority, Rewind},
         tcp::Tcp,
     },
 };
@@ -47,21 +43,45 @@ pub(crate) struct Security {
     pub(crate) tls: Option<ServerTls>,
 }
 
+/// An accepted connection on its way through the stages.
+struct Opening {
+    shared: Arc<ServerState>,
+    peer: Peer,
+    socket: (HttpCaller, Option<Tcp>),
+    pending: PendingConnection,
+    open: Open,
+}
+
+/// Counts a connection as open, and starts its task.
+pub(crate) fn accept(shared: &Arc<ServerState>, security: &Security, io: impl Duplex, peer: Peer) {
+    let (shared, open) = (Arc::clone(shared), shared.admission.open());
+    platform::spawn(run(shared, open, security.clone(), io, peer));
+}
+
 /// Takes a connection through all stages and serves it in a separate task.
-pub(crate) async fn accept<I>(open: OpenConnection, security: Security, io: I, peer: Peer)
-where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let shared = open.shared().clone();
-    let address = peer.clone();
+async fn run(
+    shared: Arc<ServerState>,
+    open: Open,
+    security: Security,
+    io: impl Duplex,
+    peer: Peer,
+) {
     let (pending, evicted) = shared.pending_connections.add(ClientGroup::of(&peer));
+    let tcp = Tcp::watch(&io, shared.max_silence(), 3);
+    let opening = Opening {
+        shared: Arc::clone(&shared),
+        peer: peer.clone(),
+        socket: (of_socket(&io, &peer), tcp),
+        pending,
+        open,
+    };
     select! {
-        begun = begin(open, pending, security, io, peer) => if let Err(error) = begun {
-            tracing::debug!(peer = %address, error = %OneLine(&error), "a connection ended before its first call");
+        begun = begin(opening, security, Rewind::new(io)) => if let Err(error) = begun {
+            tracing::debug!(%peer, error = %OneLine(&error), "a connection ended before its first call");
         },
         Ok(()) = evicted => if let Some(left_out) = shared.refused_connections.permit() {
             tracing::warn!(
-                peer = %address, limit = shared.pending_connections.max(), left_out,
+                %peer, limit = shared.pending_connections.max(), left_out,
                 "closed a connection: too many connections wait for their first call, and more of them come from its address than from \
                  any other; \
                  the limit is MAX_WAITING_CONNECTIONS, or three quarters of the files that the process may open (ulimit -n)"
@@ -70,33 +90,22 @@ where
     }
 }
 
-async fn begin<I>(
-    open: OpenConnection,
-    pending: PendingConnection,
+async fn begin(
+    opening: Opening,
     security: Security,
-    io: I,
-    peer: Peer,
-) -> io::Result<()>
-where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let shared = open.shared().clone();
-    let mut server = shared.admission.shutdown().0;
+    mut io: Rewind<impl Duplex>,
+) -> io::Result<()> {
+    let mut server = opening.shared.admission.shutdown().0;
     let time_for_silence = Instant::now() + STALL_TIMEOUT;
-    let socket = (
-        of_socket(&io, &peer),
-        Tcp::watch(&io, shared.max_silence(), 3),
-    );
-    let mut io = Rewind::new(io);
     tokio::select! {
         // Bytes that have arrived take precedence over the shutdown.
         biased;
-        first = first_bytes(&shared, &mut io) => first?,
+        first = first_bytes(&opening.shared, &mut io) => first?,
         () = shut_down(&mut server, Some(time_for_silence)) => return Err(was_shut_down()),
     }
-    pending.mark_active();
+    opening.pending.mark_active();
     select! {
-        begun = shake_hands(open, pending, security, io, peer, socket) => begun,
+        begun = shake_hands(opening, security, io) => begun,
         () = shut_down(&mut server, None) => Err(was_shut_down()),
     }
 }
@@ -118,54 +127,39 @@ async fn first_bytes<I: AsyncRead + Unpin>(
     in_time(limit.saturating_sub(PLACE_TIMEOUT), io.any()).await
 }
 
-async fn shake_hands<I>(
-    open: OpenConnection,
-    pending: PendingConnection,
+async fn shake_hands(
+    opening: Opening,
     security: Security,
-    io: Rewind<I>,
-    peer: Peer,
-    socket: (HttpCaller, Option<Tcp>),
-) -> io::Result<()>
-where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let shared = open.shared();
-    let group = ClientGroup::of(&peer);
+    io: Rewind<impl Duplex>,
+) -> io::Result<()> {
+    let Opening { shared, peer, .. } = &opening;
+    let group = ClientGroup::of(peer);
     let max = group.max_handshakes(&shared.config);
     let handshake = shared.handshakes.acquire(group, max, None).await;
     #[cfg(feature = "grpc-tls")]
     if let Some(tls) = &security.tls {
         let accepted = in_time(shared.config.handshake_timeout, tls.accept(io));
         let (stream, certified) = accepted.await.inspect_err(|error| {
-            shared.router.refused(
-                &peer,
-                "grpc",
-                &format!("the TLS handshake has failed: {error}"),
-            )
+            let reason = format!("the TLS handshake has failed: {error}");
+            shared.router.refused(peer, "grpc", &reason);
         })?;
-        let peer = certified.unwrap_or(peer);
-        let socket = (super::caller::with_tls(socket.0, &stream), socket.1);
-        return take_place(open, pending, handshake, Rewind::new(stream), peer, socket).await;
+        let mut opening = opening;
+        opening.peer = certified.unwrap_or(opening.peer);
+        opening.socket.0 = super::caller::with_tls(opening.socket.0, &stream);
+        return take_place(opening, handshake, Rewind::new(stream)).await;
     }
     let Security { .. } = security;
-    take_place(open, pending, handshake, io, peer, socket).await
+    take_place(opening, handshake, io).await
 }
 
 /// Waits for a place among the served connections, and serves the connection. If no place becomes available, the client is told the reason.
-async fn take_place<I>(
-    open: OpenConnection,
-    pending: PendingConnection,
+async fn take_place(
+    opening: Opening,
     handshake: Permit,
-    mut io: Rewind<I>,
-    peer: Peer,
-    socket: (HttpCaller, Option<Tcp>),
-) -> io::Result<()>
-where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let shared = open.shared();
-    let config = &shared.config;
-    in_time(config.handshake_timeout, io.preface()).await?;
+    mut io: Rewind<impl Duplex>,
+) -> io::Result<()> {
+    let (shared, peer) = (opening.shared, opening.peer);
+    in_time(shared.config.handshake_timeout, io.preface()).await?;
     drop(handshake);
     let caller = shared.router.caller(&shared.admission, peer.clone());
     let place = match shared
@@ -186,18 +180,19 @@ where
             return Ok(());
         }
     };
-    drop(pending);
+    drop(opening.pending);
+    let (socket, open) = (opening.socket, opening.open);
     #[cfg(feature = "grpc-web")]
     if shared.web.is_some() && !io.is_http2() {
         platform::spawn(async move {
-            http1::serve(open.shared(), io, caller, socket.0).await;
+            http1::serve(&shared, io, caller, socket.0).await;
             drop((place, open));
         });
         return Ok(());
     }
     if !io.is_http2() {
         // The handshake fails, and its bytes show the client which protocol this port speaks.
-        return Box::pin(http2::shake_hands(shared, io, false))
+        return Box::pin(http2::shake_hands(&shared, io, false))
             .await
             .map(drop);
     }
@@ -206,7 +201,7 @@ where
 
     platform::spawn(async move {
         tracing::debug!(%peer, "a connection was opened");
-        let result = http2::serve(open.shared(), io, caller, socket).await;
+        let result = http2::serve(&shared, io, caller, socket).await;
         tracing::debug!(%peer, ?result, "a connection ended");
         drop((place, open));
     });

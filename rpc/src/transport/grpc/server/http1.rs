@@ -22,8 +22,7 @@ use http_body::{Body as HttpBody, Frame};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::{futures::OwnedNotified, watch},
+    sync::watch,
     time::{Instant, sleep_until, timeout},
 };
 use tokio_util::io::{InspectReader, InspectWriter};
@@ -38,11 +37,12 @@ use super::{
 };
 use crate::{
     admission::Caller,
+    dispatch::BoxFuture,
     peers::Traffic,
     platform::waking_workers,
     transport::grpc::{
         protocol::{Outbound, headers::is_grpc},
-        socket::{LINGER, ReturnOnDrop, linger},
+        socket::{Duplex, LINGER, linger},
     },
 };
 use crate::{call::HttpCaller, status::OneLine};
@@ -51,26 +51,23 @@ use crate::{call::HttpCaller, status::OneLine};
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the calls of a connection one after the other, until the client closes the connection or the server has drained it.
-pub(crate) async fn serve<I>(
+pub(crate) async fn serve(
     shared: &Arc<ServerState>,
-    io: I,
+    mut io: impl Duplex,
     caller: Arc<Caller>,
     socket: HttpCaller,
-) where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (io, returned) = ReturnOnDrop::new(io);
+) {
     // The handlers run on this task.
-    waking_workers(pin!(serve_calls(shared, io, caller, socket))).await;
-    if let Ok(io) = returned.await {
-        linger(io).await;
-    }
+    waking_workers(pin!(serve_calls(shared, &mut io, caller, socket))).await;
+    linger(io).await;
 }
 
-async fn serve_calls<I>(shared: &Arc<ServerState>, io: I, caller: Arc<Caller>, socket: HttpCaller)
-where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
+async fn serve_calls(
+    shared: &Arc<ServerState>,
+    io: &mut impl Duplex,
+    caller: Arc<Caller>,
+    socket: HttpCaller,
+) {
     let [received, sent] = <[Arc<AtomicU64>; 2]>::default();
     let counter = |total: &Arc<AtomicU64>| {
         let total = Arc::clone(total);
@@ -102,8 +99,7 @@ where
         .max_buf_size(8 * shared.router.size_limits().metadata_bytes());
     let mut http1 = pin!(builder.serve_connection(TokioIo::new(io), service));
     let mut shutdown = connection.shutdown(Duration::ZERO);
-    let mut demoted = pin!(connection.caller.demoted());
-    let mut is_demoted = false;
+    let mut demoted = pin!(connection.caller.demoted().fuse());
     let (mut drains, mut cut) = (false, None);
     let mut idle = active.clone();
     loop {
@@ -115,10 +111,7 @@ where
                 }
                 return;
             }
-            () = &mut demoted, if !is_demoted => {
-                is_demoted = true;
-                shutdown.begin();
-            }
+            () = &mut demoted => shutdown.begin(),
             Some(()) = OptionFuture::from(cut.as_mut()) => return,
             step = shutdown.next() => match step {
                 Step::Drain => {
@@ -180,21 +173,11 @@ async fn idle_for(time: Duration, activity: &mut watch::Receiver<Activity>) {
 /// # Cancel safety
 /// The future can be dropped and created again.
 async fn overdue(activity: &mut watch::Receiver<Activity>) {
-    loop {
-        let now = *activity.borrow_and_update();
-        let late = async {
-            match now {
-                Activity::Answering(Some(until)) => sleep_until(until + LINGER).await,
-                Activity::Answering(None) | Activity::Idle => pending().await,
-            }
-        };
-        select! {
-            () = late => return,
-            changed = activity.changed() => if changed.is_err() {
-                return pending().await;
-            }
-        }
-    }
+    let late = async |now| match now {
+        Activity::Answering(Some(until)) => sleep_until(until + LINGER).await,
+        Activity::Answering(None) | Activity::Idle => pending().await,
+    };
+    with_latest(activity, late).await;
 }
 
 /// Waits until the server has no memory left for a response that the client does not read. Returns the limit.
@@ -202,11 +185,19 @@ async fn overdue(activity: &mut watch::Receiver<Activity>) {
 /// # Cancel safety
 /// The future can be dropped and created again.
 async fn unread(calls: &mut watch::Receiver<Weak<InFlight>>) -> usize {
+    with_latest(calls, unread_over_limit).await
+}
+
+/// Runs `wait` with the current value, and starts it again whenever the value changes.
+async fn with_latest<T: Clone, F: Future>(
+    values: &mut watch::Receiver<T>,
+    wait: impl Fn(T) -> F,
+) -> F::Output {
     loop {
-        let call = calls.borrow_and_update().clone();
+        let value = values.borrow_and_update().clone();
         select! {
-            limit = unread_over_limit(call) => return limit,
-            changed = calls.changed() => if changed.is_err() {
+            output = wait(value) => return output,
+            changed = values.changed() => if changed.is_err() {
                 return pending().await;
             }
         }
@@ -248,14 +239,14 @@ async fn answer(
     }
     response.map(|mut body| {
         activity.send_replace(Activity::Answering(body.deadline()));
-        let abort = Arc::clone(&connection.abort).notified_owned();
-        // The connection may have been aborted before this future was registered for notifications.
+        let abort = Arc::clone(&connection.abort);
+        // The connection may have been aborted before the response began.
         if connection.is_aborted() {
             body.abort(connection.abort_status());
         }
         Answer {
             body: Recorded::new(body, call),
-            abort: Some(Box::pin(abort)),
+            abort: Some(Box::pin(async move { *abort.wait().await })),
             activity,
         }
     })
@@ -265,7 +256,7 @@ async fn answer(
 struct Answer {
     body: Recorded,
     /// `None` after the call was aborted.
-    abort: Option<Pin<Box<OwnedNotified>>>,
+    abort: Option<BoxFuture<'static, ()>>,
     activity: watch::Sender<Activity>,
 }
 

@@ -43,7 +43,7 @@ use crate::{
         },
         linked::{ServedLink, asks_for_link},
         protocol::headers::{LINE, find, is_grpc},
-        socket::{DelayedPingAck, LINGER, ReturnOnDrop, linger},
+        socket::{DelayedPingAck, LINGER, linger},
         tcp::Tcp,
     },
 };
@@ -65,7 +65,7 @@ use crate::{
 /// Returns an error if the handshake fails.
 pub(crate) async fn serve<I>(
     shared: &Arc<ServerState>,
-    io: I,
+    mut socket_io: I,
     caller: Arc<Caller>,
     (socket, tcp): (HttpCaller, Option<Tcp>),
 ) -> io::Result<()>
@@ -77,8 +77,11 @@ where
     let buffer = Arc::clone(&receive_buffer);
     let (connection, presence) =
         ConnectionContext::new(shared, caller, socket, move || buffer.traffic().measured()).await;
-    let (io, returned) = ReturnOnDrop::new(io);
-    let io = Metered::new(DelayedPingAck::new(io, &drains), &receive_buffer);
+    // `h2` does not return a socket that it owns.
+    let io = Metered::new(
+        DelayedPingAck::new(&mut socket_io, &drains),
+        &receive_buffer,
+    );
     let (io, offers_link) = (
         Gather::new(io, &receive_buffer),
         connection.link_offer.is_some(),
@@ -94,10 +97,8 @@ where
     )))
     .await;
     drop(presence);
-    if let Ok(io) = returned.await
-        && is_responding
-    {
-        linger(io).await;
+    if is_responding {
+        linger(socket_io).await;
     }
     Ok(())
 }
@@ -145,8 +146,7 @@ where
     }
     let mut silence = SilenceMonitor::new(shared.max_silence(), tcp, keep_alive, false);
     let mut shutdown = connection.shutdown(NEXT_CALL_TIMEOUT);
-    let mut demoted = pin!(connection.caller.demoted());
-    let mut is_demoted = false;
+    let mut demoted = pin!(connection.caller.demoted().fuse());
     let mut cut = None;
     let mut closes_idle = false;
     let mut windows = Windows::server(shared.config.max_calls_per_connection);
@@ -235,10 +235,7 @@ where
                 connection.session.close(&reason);
                 return false;
             }
-            () = &mut demoted, if !is_demoted => {
-                is_demoted = true;
-                shutdown.begin();
-            }
+            () = &mut demoted => shutdown.begin(),
             Some(()) = OptionFuture::from(cut.as_mut()) => return false,
             Some(_) = OptionFuture::from(link.as_mut().map(|link| &mut link.task)), if !has_link_ended => has_link_ended = true,
             step = shutdown.next() => match step {

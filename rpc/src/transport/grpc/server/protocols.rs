@@ -50,16 +50,12 @@ pub(super) struct Protocols<'a> {
 )]
 impl<'a> Protocols<'a> {
     /// Responds to a request, which may use gRPC, gRPC-Web or the Connect protocol. The future of `aborted` resolves when the server aborts the call.
-    pub(super) fn answer<B, F: Future<Output = Status>>(
+    pub(super) fn answer<B: ReceivedBody, F: Future<Output = Status>>(
         self,
         admitted: Admitted,
         request: http::Request<B>,
         aborted: impl FnOnce() -> F,
-    ) -> impl Future<Output = http::Response<ResponseBody>>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> impl Future<Output = http::Response<ResponseBody>> {
         #[cfg(feature = "grpc-web")]
         match &self.shared.web {
             Some(origins) if web::may_be_meant(&request) => {
@@ -74,17 +70,13 @@ impl<'a> Protocols<'a> {
 
     /// Responds to a request that may use gRPC-Web or the Connect protocol.
     #[cfg(feature = "grpc-web")]
-    async fn answer_web<B>(
+    async fn answer_web<B: ReceivedBody>(
         self,
         origins: &'a web::Origins,
         admitted: Admitted,
         request: http::Request<B>,
         aborted: impl Future<Output = Status>,
-    ) -> http::Response<ResponseBody>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> http::Response<ResponseBody> {
         match web::incoming(origins, request) {
             web::Incoming::Plain(request) => {
                 #[cfg(feature = "grpc-connect")]
@@ -165,15 +157,11 @@ impl<'a> Protocols<'a> {
         }
     }
 
-    fn answer_grpc<B>(
+    fn answer_grpc<B: ReceivedBody>(
         self,
         admitted: Admitted,
         request: http::Request<B>,
-    ) -> impl Future<Output = http::Response<ResponseBody>>
-    where
-        B: HttpBody<Data = Bytes> + ReceivedBody + Send + Unpin + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    ) -> impl Future<Output = http::Response<ResponseBody>> {
         let (router, options) = (self.router, &self.shared.options);
         answer(
             router,
@@ -207,7 +195,7 @@ impl ResponseBody {
             Self::Router(body) => body.deadline(),
 
             #[cfg(feature = "grpc-web")]
-            Self::Web(body) => body.inner().deadline(),
+            Self::Web(body) => body.inner.deadline(),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(body) => body.deadline(),
         }
@@ -219,7 +207,7 @@ impl ResponseBody {
             Self::Router(body) => body.held_bytes(),
 
             #[cfg(feature = "grpc-web")]
-            Self::Web(body) => body.inner().held_bytes(),
+            Self::Web(body) => body.inner.held_bytes(),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(_) => 0,
         }
@@ -230,7 +218,7 @@ impl ResponseBody {
             Self::Router(body) => body.abort(status),
 
             #[cfg(feature = "grpc-web")]
-            Self::Web(body) => body.inner_mut().abort(status),
+            Self::Web(body) => body.inner.abort(status),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(body) => body.abort(&status),
         }

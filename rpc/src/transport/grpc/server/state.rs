@@ -8,7 +8,7 @@ use std::{
 use super::{call::MessageOptions, shutdown::MaxAge};
 use crate::transport::grpc::config::KeepAlive;
 use crate::{
-    admission::{Admission, ClientGroup, FairSemaphore, Open, PendingConnections},
+    admission::{Admission, ClientGroup, FairSemaphore, PendingConnections},
     link::Services,
     observe::LogLimiter,
     server::Router,
@@ -45,8 +45,13 @@ impl ServerState {
         KeepAlive::limit(self.config.keep_alive, self.router.max_silence)
     }
 
-    pub(crate) fn new(router: Router, options: MessageOptions, config: GrpcConfig) -> Self {
-        let (admission, router) = router.with_admission(config.limits());
+    pub(crate) fn new(
+        router: Router,
+        options: MessageOptions,
+        config: GrpcConfig,
+        max_unread_bytes: usize,
+    ) -> Self {
+        let (admission, router) = router.with_admission(config.limits(max_unread_bytes));
         options.fit(&router.shared.memory);
         Self {
             router,
@@ -87,14 +92,6 @@ impl ServerState {
             (&this.router, &this.admission, handshakes)
         });
     }
-
-    /// Counts a connection as open until the guard is dropped.
-    pub(crate) fn open(self: &Arc<Self>) -> OpenConnection {
-        OpenConnection {
-            shared: Arc::clone(self),
-            _open: self.admission.open(),
-        }
-    }
 }
 
 impl fmt::Debug for ServerState {
@@ -103,17 +100,5 @@ impl fmt::Debug for ServerState {
             .field("router", &self.router)
             .field("config", &self.config)
             .finish_non_exhaustive()
-    }
-}
-
-/// An open connection.
-pub(crate) struct OpenConnection {
-    shared: Arc<ServerState>,
-    _open: Open,
-}
-
-impl OpenConnection {
-    pub(crate) const fn shared(&self) -> &Arc<ServerState> {
-        &self.shared
     }
 }

@@ -339,20 +339,12 @@ fn exposed(block: &HeaderMap) -> HeaderValue {
 
 /// Response body with the trailers as its last frame, and encoded in base64 for the text format.
 pub(crate) struct WebBody<B> {
-    inner: B,
+    pub(super) inner: B,
     text: bool,
     done: bool,
 }
 
 impl<B> WebBody<B> {
-    pub(crate) const fn inner(&self) -> &B {
-        &self.inner
-    }
-
-    pub(crate) const fn inner_mut(&mut self) -> &mut B {
-        &mut self.inner
-    }
-
     fn encoded(&self, chunk: Bytes) -> Frame<Bytes> {
         Frame::data(if self.text {
             // Each chunk is encoded and padded separately, because clients decode the chunks as they arrive.

@@ -12,9 +12,10 @@ mod rewind;
 pub(super) use self::byte_stream::unix_socket;
 pub(crate) use self::byte_stream::{ByteStream, byte_stream};
 pub(super) use self::{
+    byte_stream::Duplex,
     forward_write::forward_write,
     given::GivenStream,
-    linger::{LINGER, ReturnOnDrop, linger},
+    linger::{LINGER, linger},
     path_authority::PathAuthority,
     ping_ack::DelayedPingAck,
     rewind::Rewind,

@@ -14,10 +14,10 @@ use tokio_rustls::rustls::{
     sign::CertifiedKey,
 };
 
-use super::{certified::certified, error::Side};
-use crate::platform::lock;
+use super::certified::certified;
 use crate::platform::small_file;
 use crate::status::{OneLine, Result, Status};
+use crate::{observe::Side, platform::lock};
 
 /// Certificate and key in files. Each handshake reads the files, which takes microseconds, and parses them again after a change.
 #[derive(Debug)]

@@ -10,9 +10,12 @@ use tokio_rustls::rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::error::{Side, refused};
-use crate::credentials::{self, invalid};
+use super::error::refused;
 use crate::status::{OneLine, Result, Status};
+use crate::{
+    credentials::{self, invalid},
+    observe::Side,
+};
 
 /// Names of the arguments in error messages.
 pub(super) const CERTIFICATE: &str = "certificate";

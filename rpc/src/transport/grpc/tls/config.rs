@@ -22,13 +22,14 @@ use super::{
     authorities_file::AuthoritiesFile,
     certificate_files::CertificateFiles,
     certified::{certified, provider, unusable},
-    error::{Explained, Side, TlsError},
+    error::{Explained, TlsError},
     public_key::PublicKey,
     verifier::{Trust, Verifier},
 };
 use crate::credentials::{self, invalid};
 use crate::{
     call::{Certificate, Peer},
+    observe::Side,
     status::{Result, Status},
 };
 
@@ -398,7 +399,7 @@ impl ClientTls {
         match connector.connect(name, io).await {
             Ok(stream) => {
                 let key = PublicKey::proved(stream.get_ref().1.peer_certificates());
-                Ok((Explained::new(Side::Client, stream), key))
+                Ok((Explained { stream }, key))
             }
             Err(error) => Err(TlsError::of_handshake(Side::Client, error).into()),
         }

@@ -14,31 +14,10 @@ use tokio_rustls::rustls::{
     pki_types::UnixTime,
 };
 
+use crate::observe::Side;
+
 /// Maximum number of certificate names that an error lists.
 const MAX_NAMES: usize = 4;
-
-/// Role of a process in a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
-    Client,
-    Server,
-}
-
-impl Side {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Server => "server",
-        }
-    }
-
-    const fn peer(self) -> Self {
-        match self {
-            Self::Client => Self::Server,
-            Self::Server => Self::Client,
-        }
-    }
-}
 
 /// A TLS error with an explanation. The source is the error of rustls.
 #[derive(Debug)]
@@ -101,9 +80,12 @@ impl StdError for TlsError {
 }
 
 fn explanation(side: Side, error: &Error) -> String {
-    let (us, peer) = (side.name(), side.peer().name());
+    let (us, peer) = match side {
+        Side::Client => (side, Side::Server),
+        Side::Server => (side, Side::Client),
+    };
     match error {
-        Error::InvalidCertificate(error) => refused(side.peer(), error),
+        Error::InvalidCertificate(error) => refused(peer, error),
         Error::NoCertificatesPresented => format!("the {peer} sent no certificate"),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => match side {
             Side::Client => "the server does not speak TLS; call it at an http address".into(),
@@ -150,11 +132,10 @@ fn explanation(side: Side, error: &Error) -> String {
 
 /// Explains why the certificate of `owner` was rejected.
 pub(crate) fn refused(owner: Side, error: &CertificateError) -> String {
-    let whose = format!("the certificate of the {}", owner.name());
+    let whose = format!("the certificate of the {owner}");
     match error {
         CertificateError::UnknownIssuer => format!(
-            "{whose} was issued by an authority that is not trusted; is the certificate of that authority among the trusted ones, and does the {} send the intermediate ones?",
-            owner.name()
+            "{whose} was issued by an authority that is not trusted; is the certificate of that authority among the trusted ones, and does the {owner} send the intermediate ones?"
         ),
         CertificateError::BadSignature => format!(
             "{whose} was not signed by the authority that it names; was that authority created anew under the same name?"
@@ -197,10 +178,7 @@ pub(crate) fn refused(owner: Side, error: &CertificateError) -> String {
             }
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            format!(
-                "{whose} is not for a {}, by its extendedKeyUsage",
-                owner.name()
-            )
+            format!("{whose} is not for a {owner}, by its extendedKeyUsage")
         }
         CertificateError::Other(OtherError(error)) => match error.downcast_ref() {
             Some(webpki::Error::CaUsedAsEndEntity) => format!(
@@ -253,14 +231,7 @@ fn name(presented: &str) -> &str {
 /// certificate.
 #[derive(Debug)]
 pub(crate) struct Explained<S> {
-    stream: S,
-    side: Side,
-}
-
-impl<S> Explained<S> {
-    pub(crate) const fn new(side: Side, stream: S) -> Self {
-        Self { stream, side }
-    }
+    pub(super) stream: S,
 }
 
 impl<S: AsyncRead + Unpin> Explained<S> {
@@ -280,7 +251,7 @@ impl<S: AsyncRead + Unpin> Explained<S> {
             Poll::Ready(Err(reason)) => reason,
             _ => error,
         };
-        Poll::Ready(Err(TlsError::explain(self.side, error)))
+        Poll::Ready(Err(TlsError::explain(Side::Client, error)))
     }
 }
 
@@ -291,7 +262,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Explained<S> {
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_read(cx, out);
-        polled.map_err(|error| TlsError::explain(self.side, error))
+        polled.map_err(|error| TlsError::explain(Side::Client, error))
     }
 }
 
@@ -368,7 +339,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_that_fails_tells_the_reason_of_the_peer() {
-        let mut stream = Explained::new(Side::Client, Refused);
+        let mut stream = Explained { stream: Refused };
         for error in [
             stream.write_all(b"PRI").await.unwrap_err(),
             stream.flush().await.unwrap_err(),
