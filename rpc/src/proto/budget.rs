@@ -252,6 +252,7 @@ impl Budget {
     }
 
     /// Returns the memory that was charged.
+    #[inline]
     pub(crate) const fn used(&self) -> usize {
         self.granted - self.memory
     }
@@ -287,6 +288,7 @@ pub(crate) const fn table_bytes(entries: usize, entry_bytes: usize) -> usize {
 
 /// Returns the maximum memory that a `BTreeMap` with this number of entries allocates, in bytes. Each node has room for 11
 /// entries, and all nodes but the root hold at least 5.
+#[inline]
 pub(crate) const fn tree_bytes(entries: usize, entry_bytes: usize) -> usize {
     let leaf_bytes = NODE_ENTRIES * entry_bytes + NODE_BYTES;
     match entries {

@@ -26,6 +26,7 @@ pub struct Input<'a> {
 impl<'a> Input<'a> {
     /// Creates the input for a complete message.
     #[must_use]
+    #[inline]
     pub fn new(source: &'a Bytes) -> Self {
         Self {
             source,
@@ -106,24 +107,13 @@ impl<'a> Input<'a> {
 
     #[inline]
     pub(super) fn fixed<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (value, rest) = self
-            .rest
-            .split_first_chunk::<N>()
-            .ok_or_else(|| DecodeError::malformed(TRUNCATED))?;
-        self.rest = rest;
-        Ok(*value)
+        take_fixed(&mut self.rest)
     }
 
     /// Reads a length-delimited value.
     #[inline]
     pub(super) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
-        let len = self.varint()?;
-        let (value, rest) = usize::try_from(len)
-            .ok()
-            .and_then(|len| self.rest.split_at_checked(len))
-            .ok_or_else(|| DecodeError::malformed(TRUNCATED))?;
-        self.rest = rest;
-        Ok(value)
+        take_slice(&mut self.rest)
     }
 
     /// Reads a string.
@@ -270,9 +260,26 @@ impl<'a> Input<'a> {
     }
 }
 
+#[inline]
+pub(crate) fn take_fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], DecodeError> {
+    let value;
+    (value, *rest) = rest
+        .split_first_chunk()
+        .ok_or_else(|| DecodeError::malformed(TRUNCATED))?;
+    Ok(*value)
+}
+
+/// Reads a length-delimited value.
+#[inline]
+pub(crate) fn take_slice<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let len = usize::try_from(take_varint(rest)?).unwrap_or(usize::MAX);
+    rest.split_off(..len)
+        .ok_or_else(|| DecodeError::malformed(TRUNCATED))
+}
+
 /// Reads a key. The keys of the first 15 fields have one byte, and need no call of prost.
 #[inline(always)]
-fn take_key(rest: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
+pub(crate) fn take_key(rest: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
     if let [key @ 8..0x80, after @ ..] = *rest {
         let wire = match key & 7 {
             0 => WireType::Varint,
@@ -294,7 +301,7 @@ fn long_key(rest: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
 
 /// Reads a varint. Those with up to eight bytes are read from one word, without a branch on their length that would be hard to predict.
 #[inline(always)]
-fn take_varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
+pub(crate) fn take_varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
     if let [byte @ ..0x80, after @ ..] = *rest {
         *rest = after;
         return Ok(u64::from(*byte));

@@ -37,6 +37,8 @@ pub(crate) use budget::{MemoryLimit, set_reserve, table_bytes, take_excess, tree
 pub(crate) use collection::SORTED;
 pub use decode::Input;
 pub(crate) use decode::utf8;
+#[cfg(feature = "transcode")]
+pub(crate) use decode::{take_fixed, take_key, take_slice, take_varint};
 pub(crate) use embedded::Cbor;
 #[cfg(feature = "json")]
 pub use embedded::Json;

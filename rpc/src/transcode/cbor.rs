@@ -2,19 +2,24 @@
 //!
 //! A value that JSON would change, such as NaN or a map with structs as keys, is written as `{"@cbor": "BASE64"}`.
 
-use std::{collections::HashSet, fmt};
+use std::{cell::RefCell, collections::HashSet, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use prost::Message as _;
+use jiter::{Jiter, JsonFormat, JsonWriter, Peek};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, MapAccess, SeqAccess, Visitor},
-    ser,
+    ser::{self, SerializeMap as _, SerializeSeq as _},
 };
-use serde_json::value::RawValue;
 
+use super::{
+    explain::given_twice,
+    room::{ENTRY_BYTES, Room},
+};
 use crate::proto::{Budget, CBOR_FIELD, CBOR_MESSAGE, from_cbor, lend, to_cbor};
+
+type Written = Result<(), Box<dyn std::error::Error>>;
 
 /// Returns whether this is the message around a value in CBOR.
 pub(super) fn is_cbor(message: &MessageDescriptor) -> bool {
@@ -25,89 +30,101 @@ pub(super) fn is_cbor(message: &MessageDescriptor) -> bool {
             .is_some_and(|it| it.name() == CBOR_FIELD && it.kind() == Kind::Bytes && !it.is_list())
 }
 
-/// Reads any JSON, and returns the encoded message around its CBOR.
-pub(super) fn read<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<u8>, D::Error> {
-    let raw = <&RawValue>::deserialize(json)?;
-    let bytes = match Encoded::deserialize(raw) {
-        Ok(Encoded::Cbor(text)) => STANDARD.decode(text).map_err(Error::custom)?,
-        Err(_) => to_cbor(&Text(raw)).map_err(Error::custom)?,
-    };
-    // prost encodes bytes as the field 1 of a message.
-    Ok(bytes.encode_to_vec())
+/// Converts JSON whose syntax was checked to CBOR.
+pub(super) fn read(json: &str, room: &Room) -> Result<Vec<u8>, String> {
+    match serde_json::from_str(json) {
+        Ok(Encoded::Cbor(text)) => STANDARD.decode(text).map_err(|it| it.to_string()),
+        Err(_) => {
+            let next = Next(RefCell::new(Jiter::new(json.as_bytes())), room);
+            to_cbor(&next).map_err(|it| it.to_string())
+        }
+    }
 }
 
 /// Writes CBOR as JSON.
-pub(super) fn write<S: Serializer>(bytes: &[u8], out: S) -> Result<S::Ok, S::Error> {
+pub(super) fn write(
+    bytes: &[u8],
+    room: &Room,
+    out: &mut JsonWriter<'_, impl JsonFormat>,
+) -> Written {
     // A template has no content.
     if bytes.is_empty() {
-        return out.serialize_unit();
+        return Ok(out.write_null()?);
     }
-    match lend(&mut Budget::for_message(bytes.len()), || {
-        from_cbor::<Item>(bytes)
-    }) {
-        Ok(item) => item.serialize(out),
-        Err(_) => Encoded::Cbor(STANDARD.encode(bytes)).serialize(out),
-    }
+    let item = lend(&mut Budget::for_message(bytes.len()), || from_cbor(bytes));
+    let encoded = |_| Item::Map(vec![("@cbor".into(), Item::Text(STANDARD.encode(bytes)))]);
+    item.unwrap_or_else(encoded).write(room, out)
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 enum Encoded {
     #[serde(rename = "@cbor")]
     Cbor(String),
 }
 
-/// The text of a JSON value. serde_json would round integers of more than 64 bits, and reorder the keys of objects.
-struct Text<'a>(&'a RawValue);
+/// The next value of a text, which is read while it is serialized. serde_json would round integers of more than 64 bits.
+struct Next<'a>(RefCell<Jiter<'a>>, &'a Room);
 
-impl Serialize for Text<'_> {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let text = self.0.get();
-        if text.starts_with('[') {
-            let items = Vec::deserialize(self.0).map_err(ser::Error::custom)?;
-            out.collect_seq(items.into_iter().map(Text))
-        } else if text.starts_with('{') {
-            let entries = self
-                .0
-                .deserialize_map(Entries)
-                .map_err(ser::Error::custom)?;
-            out.collect_map(entries.into_iter().map(|(key, value)| (key, Text(value))))
-        } else if let Ok(number) = text.parse() {
-            out.serialize_u128(number)
-        } else if let Ok(number) = text.parse() {
-            out.serialize_i128(number)
-        } else if let Ok(number) = f64::deserialize(self.0) {
-            out.serialize_f64(number)
-        } else {
-            Item::deserialize(self.0)
-                .map_err(ser::Error::custom)?
-                .serialize(out)
-        }
+impl<'a> Next<'a> {
+    fn read<T, E: ser::Error>(
+        &self,
+        read: impl FnOnce(&mut Jiter<'a>) -> jiter::JiterResult<T>,
+    ) -> Result<T, E> {
+        read(&mut self.0.borrow_mut()).map_err(|error| E::custom(error.error_type))
     }
 }
 
-struct Entries;
-
-impl<'de> Visitor<'de> for Entries {
-    type Value = Vec<(String, &'de RawValue)>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let entries: Self::Value =
-            std::iter::from_fn(|| map.next_entry().transpose()).collect::<Result<_, _>>()?;
-        let mut names = HashSet::new();
-        if let Some((name, _)) = entries.iter().find(|it| !names.insert(&it.0)) {
-            return Err(Error::custom(format!("'{name}' is given twice")));
+impl Serialize for Next<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let owned = |key: Option<&str>| key.map(str::to_owned);
+        match self.read(Jiter::peek)? {
+            Peek::Array => {
+                let (mut list, mut next) =
+                    (out.serialize_seq(None)?, self.read(Jiter::known_array)?);
+                while next.is_some() {
+                    list.serialize_element(self)?;
+                    next = self.read(Jiter::array_step)?;
+                }
+                list.end()
+            }
+            Peek::Object => {
+                let (mut map, mut names) = (out.serialize_map(None)?, HashSet::new());
+                let mut key = self.read(|json| json.known_object().map(owned))?;
+                while let Some(name) = key {
+                    let room = self.1.check(0, names.len() * ENTRY_BYTES);
+                    room.map_err(ser::Error::custom)?;
+                    map.serialize_entry(&name, self)?;
+                    if let Some(name) = names.replace(name) {
+                        return Err(ser::Error::custom(given_twice(&name)));
+                    }
+                    key = self.read(|json| json.next_key().map(owned))?;
+                }
+                map.end()
+            }
+            Peek::String => self.read(|json| Ok(out.serialize_str(json.known_str()?)))?,
+            Peek::Null => self
+                .read(Jiter::known_null)
+                .and_then(|()| out.serialize_unit()),
+            first @ (Peek::True | Peek::False) => {
+                out.serialize_bool(self.read(|json| json.known_bool(first))?)
+            }
+            first => self.read(|json| {
+                let text = String::from_utf8_lossy(json.known_number_bytes(first)?);
+                Ok(if let Ok(number) = text.parse() {
+                    out.serialize_u128(number)
+                } else if let Ok(number) = text.parse() {
+                    out.serialize_i128(number)
+                } else if let Some(number) = text.parse().ok().filter(|it: &f64| it.is_finite()) {
+                    out.serialize_f64(number)
+                } else {
+                    Err(ser::Error::custom("number out of range"))
+                })
+            })?,
         }
-        Ok(entries)
     }
 }
 
 /// A value that JSON can represent. Bytes are a list of numbers, as serde_json writes them.
-#[derive(Serialize)]
-#[serde(untagged)]
 enum Item {
     Null,
     Bool(bool),
@@ -118,12 +135,42 @@ enum Item {
     Text(String),
     Bytes(Vec<u8>),
     List(Vec<Self>),
-    #[serde(serialize_with = "as_map")]
-    Map(Vec<(Self, Self)>),
+    Map(Vec<(String, Self)>),
 }
 
-fn as_map<S: Serializer>(entries: &[(Item, Item)], out: S) -> Result<S::Ok, S::Error> {
-    out.collect_map(entries.iter().map(|(key, value)| (key, value)))
+impl Item {
+    fn write(&self, room: &Room, out: &mut JsonWriter<'_, impl JsonFormat>) -> Written {
+        room.check(0, 2 * out.position())?;
+        let written = match self {
+            Self::Null => out.write_null(),
+            Self::Bool(value) => out.write_bool(*value),
+            Self::Unsigned(number) => out.write_u128(*number),
+            Self::Signed(number) => out.write_i128(*number),
+            Self::Float(number) => out.write_f32(*number),
+            Self::Double(number) => out.write_f64(*number),
+            Self::Text(text) => out.write_str(text),
+            Self::Bytes(bytes) => {
+                out.start_array()?;
+                let mut numbers = bytes.iter().map(|byte| Self::Unsigned((*byte).into()));
+                numbers.try_for_each(|number| number.write(room, out))?;
+                out.end_array()
+            }
+            Self::List(items) => {
+                out.start_array()?;
+                items.iter().try_for_each(|item| item.write(room, out))?;
+                out.end_array()
+            }
+            Self::Map(entries) => {
+                out.start_object()?;
+                for (name, value) in entries {
+                    out.write_key(name)?;
+                    value.write(room, out)?;
+                }
+                out.end_object()
+            }
+        };
+        Ok(written?)
+    }
 }
 
 impl<'de> Deserialize<'de> for Item {
@@ -170,19 +217,19 @@ impl<'de> Visitor<'de> for ItemVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Item, A::Error> {
         let (mut entries, mut names) = (Vec::new(), HashSet::new());
-        while let Some(entry) = map.next_entry::<Item, Item>()? {
-            let name = match &entry.0 {
-                Item::Text(key) if key != "@cbor" => key.clone(),
+        while let Some((key, value)) = map.next_entry()? {
+            let name = match key {
+                Item::Text(key) if key != "@cbor" => key,
                 Item::Bool(key) => key.to_string(),
                 Item::Unsigned(key) => key.to_string(),
                 Item::Signed(key) => key.to_string(),
                 _ => return Err(Error::custom(NO_JSON)),
             };
             // In JSON, the number 1 and the text "1" are the same key.
-            if !names.insert(name) {
+            if !names.insert(name.clone()) {
                 return Err(Error::custom(NO_JSON));
             }
-            entries.push(entry);
+            entries.push((name, value));
         }
         Ok(Item::Map(entries))
     }

@@ -1,37 +1,117 @@
 //! Explains why JSON does not match a message: the field, the mistake, and the allowed values.
 
+use jiter::{JiterError, JiterErrorType, JsonErrorType};
 use prost_reflect::{EnumDescriptor, Kind, MessageDescriptor};
-use serde_path_to_error::{Path, Segment};
 
-/// Returns the explanation of an error at `path` below `root`.
-pub(super) fn mismatch(root: &MessageDescriptor, path: &Path, error: &serde_json::Error) -> String {
-    if !error.is_data() {
-        return format!("the message is not valid JSON: {error}");
+use super::{plan::Field, room::Room};
+use crate::status::Status;
+
+/// The reason why JSON was refused. The readers of the enclosing values complete it, from the innermost one outwards.
+pub(super) struct Mistake(Box<Details>);
+
+#[derive(Default)]
+struct Details {
+    syntax: Option<JiterError>,
+    text: String,
+    path: String,
+    expected: Option<String>,
+}
+
+impl Mistake {
+    pub(super) fn invalid(json: &str) -> Self {
+        format!("invalid value {}", shortened(json)).into()
     }
-    let place = match path.iter().next() {
-        Some(_) => format!("field `{}`", shortened(&path.to_string())),
-        None => root.full_name().to_owned(),
-    };
-    let text = error.to_string();
-    let mistake = text
-        .rsplit_once(" at line ")
-        .map_or(&*text, |(mistake, _)| mistake);
-    match path
-        .iter()
-        .try_fold(Expected::One(Kind::Message(root.clone())), Expected::enter)
-    {
-        Some(expected) => {
-            let mistake = mistake
-                .rsplit_once(", expected ")
-                .map_or(mistake, |(mistake, _)| mistake);
-            format!(
-                "{place}: {}; expected {}",
-                shortened(mistake),
-                expected.describe()
-            )
+
+    #[cold]
+    pub(super) fn below(mut self, name: &str) -> Self {
+        self.0.path.insert_str(0, &format!(".{}", shortened(name)));
+        self
+    }
+
+    #[cold]
+    pub(super) fn at_index(mut self, index: usize) -> Self {
+        self.0.path.insert_str(0, &format!("[{index}]"));
+        self
+    }
+
+    #[cold]
+    pub(super) fn in_value(mut self, kind: &Kind) -> Self {
+        self.0.expected.get_or_insert_with(|| allowed(kind));
+        self
+    }
+
+    #[cold]
+    pub(super) fn in_collection(mut self, field: &Field) -> Self {
+        self.0.expected.get_or_insert_with(|| match &field.kind {
+            Kind::Message(entry) if field.is_map => {
+                let of = |number| entry.get_field(number).map(|it| allowed(&it.kind()));
+                let [key, value] = [1, 2].map(|number| of(number).unwrap_or_default());
+                format!("an object, each key {key} and each value {value}")
+            }
+            item => format!("a list, each item {}", allowed(item)),
+        });
+        self
+    }
+
+    pub(super) fn into_status(self, json: &[u8], root: &MessageDescriptor, room: &Room) -> Status {
+        let Details {
+            syntax,
+            text,
+            path,
+            expected,
+        } = *self.0;
+        let too_deep = JiterErrorType::JsonError(JsonErrorType::RecursionLimitExceeded);
+        if syntax.as_ref().is_some_and(|it| it.error_type == too_deep) {
+            room.exceed();
         }
-        None => format!("{place}: {}", shortened(mistake)),
+        let place = match shortened(path.strip_prefix('.').unwrap_or(&path)) {
+            "" => root.full_name().to_owned(),
+            path => format!("field `{path}`"),
+        };
+        let explanation = match (syntax, expected.unwrap_or_default()) {
+            (Some(error), _) => {
+                let error = error.description(&jiter::Jiter::new(json));
+                format!("the message is not valid JSON: {error}")
+            }
+            (None, expected) => format!("{place}: {}; expected {expected}", shortened(&text)),
+        };
+        room.status()
+            .unwrap_or_else(|| Status::invalid_argument(explanation))
     }
+}
+
+impl From<JiterError> for Mistake {
+    #[cold]
+    fn from(error: JiterError) -> Self {
+        if matches!(error.error_type, JiterErrorType::WrongType { .. }) {
+            return error.error_type.to_string().into();
+        }
+        Self(Box::new(Details {
+            syntax: Some(error),
+            ..Details::default()
+        }))
+    }
+}
+
+impl From<String> for Mistake {
+    #[cold]
+    fn from(text: String) -> Self {
+        Self(Box::new(Details {
+            text,
+            ..Details::default()
+        }))
+    }
+}
+
+impl From<&str> for Mistake {
+    #[cold]
+    fn from(text: &str) -> Self {
+        text.to_owned().into()
+    }
+}
+
+pub(super) fn given_twice(name: &str) -> String {
+    format!("'{name}' is given twice")
 }
 
 /// Describes a name that is none of the `known` fields.
@@ -66,47 +146,6 @@ fn unknown(
     match known.into_iter().min_by_key(distance) {
         Some(nearest) => format!("unrecognized {what} '{name}' (the nearest is '{nearest}')"),
         None => format!("unrecognized {what} '{name}'"),
-    }
-}
-
-/// Type of a JSON value.
-enum Expected {
-    One(Kind),
-    List(Kind),
-    Map(MessageDescriptor),
-}
-
-impl Expected {
-    fn enter(self, segment: &Segment) -> Option<Self> {
-        Some(match (self, segment) {
-            (Self::List(item), Segment::Seq { .. }) => Self::One(item),
-            (Self::Map(entry), Segment::Map { .. }) => Self::One(entry.get_field(2)?.kind()),
-            (Self::One(Kind::Message(message)), Segment::Map { key })
-                if well_known(&message).is_none() =>
-            {
-                let field = message
-                    .get_field_by_json_name(key)
-                    .or_else(|| message.get_field_by_name(key))?;
-                match field.kind() {
-                    Kind::Message(entry) if field.is_map() => Self::Map(entry),
-                    item if field.is_list() => Self::List(item),
-                    kind => Self::One(kind),
-                }
-            }
-            _ => return None,
-        })
-    }
-
-    fn describe(&self) -> String {
-        match self {
-            Self::One(kind) => allowed(kind),
-            Self::List(item) => format!("a list, each item {}", allowed(item)),
-            Self::Map(entry) => format!(
-                "an object, each key {} and each value {}",
-                allowed(&entry.map_entry_key_field().kind()),
-                allowed(&entry.map_entry_value_field().kind()),
-            ),
-        }
     }
 }
 

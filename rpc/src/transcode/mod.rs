@@ -18,14 +18,13 @@
 
 mod caller;
 mod cbor;
-mod cost;
-mod dynamic;
 mod editions;
 mod explain;
 mod linkable;
 mod plan;
 mod pool;
 mod read;
+mod room;
 mod scalar;
 mod transcoder;
 mod write;

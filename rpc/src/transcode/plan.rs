@@ -9,10 +9,11 @@ use std::{
 };
 
 use foldhash::fast::RandomState;
+use jiter::Peek;
 use prost::encoding::WireType;
 use prost_reflect::{ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{cbor::is_cbor, dynamic::Dynamic, editions::is_implicit};
+use super::{cbor::is_cbor, editions::is_implicit};
 use crate::platform::lock;
 
 /// The plans of a type and of the types in it, each made when a message first needs it.
@@ -32,7 +33,7 @@ pub(super) struct Plan {
     /// Fields and extensions, in the order of their numbers.
     pub(super) fields: Vec<Field>,
     pub(super) oneofs: usize,
-    by_name: OnceLock<HashMap<String, usize, RandomState>>,
+    by_name: OnceLock<HashMap<String, (usize, bool), RandomState>>,
 }
 
 /// JSON form of a message.
@@ -41,18 +42,20 @@ pub(super) enum Form {
     /// An object with the fields.
     Object,
     Any,
-    /// The value of the first field.
+    /// The value of the first field, as for `Int32Value`, `Struct` and `ListValue`.
     Wrapper,
     /// The text of a `Timestamp` or a `Duration`.
     Time,
     /// The text of a `FieldMask`.
     Mask,
-    Dynamic(Dynamic),
+    /// The value of the variant that is set.
+    Value,
 }
 
 /// A field or an extension.
 #[derive(Debug)]
 pub(super) struct Field {
+    name: String,
     pub(super) json_name: String,
     pub(super) number: u32,
     pub(super) kind: Kind,
@@ -140,25 +143,34 @@ impl Plan {
         }
     }
 
-    /// Returns the position of the field with this name in JSON, or else in the schema. Most senders keep the order, so `next` is tried first.
+    /// Returns the position of the field with this name, and whether that is its name in JSON. Most senders keep the order, so `next` is
+    /// tried first.
     #[inline]
-    pub(super) fn named(&self, name: &str, next: usize) -> Option<usize> {
-        if self
-            .fields
-            .get(next)
-            .is_some_and(|field| field.json_name == name)
-        {
-            return Some(next);
+    pub(super) fn named(&self, name: &str, next: usize) -> Option<(usize, bool)> {
+        if self.fields.get(next).is_some_and(|it| it.json_name == name) {
+            return Some((next, true));
         }
         let names = self.by_name.get_or_init(|| {
-            let declared = self.descriptor.fields();
-            let declared = declared.filter_map(|field| {
-                Some((field.name().to_owned(), self.numbered(field.number())?))
-            });
-            let in_json = self.fields.iter().map(|field| field.json_name.clone());
-            declared.chain(in_json.zip(0..)).collect()
+            let fields = self.fields.iter().enumerate();
+            let declared = fields.clone().filter(|(_, field)| !field.is_extension);
+            let declared = declared.map(|(at, field)| (field.name.clone(), (at, false)));
+            let in_json = fields.map(|(at, field)| (field.json_name.clone(), (at, true)));
+            declared.chain(in_json).collect()
         });
         names.get(name).copied()
+    }
+
+    /// Returns the field of a `google.protobuf.Value` for the JSON that begins with `first`.
+    pub(super) fn variant_for(&self, first: Peek) -> Result<&Field, &'static str> {
+        let position = match first {
+            Peek::Null => 0,
+            Peek::String => 2,
+            Peek::True | Peek::False => 3,
+            Peek::Object => 4,
+            Peek::Array => 5,
+            _ => 1,
+        };
+        self.fields.get(position).ok_or("the schema is invalid")
     }
 
     /// Returns the key and the value of an entry of a map.
@@ -172,6 +184,8 @@ impl Plan {
 
 impl Form {
     fn of(message: &MessageDescriptor, fields: &[Field]) -> Self {
+        // A `Value` is no level of its own, so it must contain others only through a message.
+        let nests_freely = |field: &Field| field.is_map || field.kind.as_message() == Some(message);
         let name = message.full_name().strip_prefix("google.protobuf.");
         match name.unwrap_or_default() {
             "Any" => Self::Any,
@@ -179,9 +193,8 @@ impl Form {
             "FieldMask" => Self::Mask,
             // The descriptors of a peer may declare these names with other fields.
             _ if fields.is_empty() => Self::Object,
-            "Value" => Self::Dynamic(Dynamic::Value),
-            "Struct" => Self::Dynamic(Dynamic::Struct),
-            "ListValue" => Self::Dynamic(Dynamic::List),
+            "Value" if !fields.iter().any(nests_freely) => Self::Value,
+            "Struct" | "ListValue" => Self::Wrapper,
             "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value" | "Int32Value"
             | "UInt32Value" | "BoolValue" | "StringValue" | "BytesValue"
                 if fields[0].kind.as_message().is_none() =>
@@ -197,6 +210,7 @@ impl Form {
 macro_rules! field {
     ($of:ident, $($more:tt)*) => {
         Field {
+            name: $of.name().to_owned(),
             json_name: $of.json_name().to_owned(),
             number: $of.number(),
             kind: $of.kind(),
@@ -211,6 +225,25 @@ macro_rules! field {
 }
 
 impl Field {
+    #[inline]
+    pub(super) fn spelling(&self, is_json_name: bool) -> &str {
+        if is_json_name {
+            &self.json_name
+        } else {
+            &self.name
+        }
+    }
+
+    /// Returns whether the field omits this encoded value, unless it has presence. Negative zero is a value of its own.
+    #[inline]
+    pub(super) fn is_default(&self, bytes: &[u8]) -> bool {
+        match self.wire {
+            WireType::LengthDelimited => bytes.is_empty(),
+            WireType::Varint => bytes.iter().all(|byte| byte & 0x7f == 0),
+            _ => bytes.iter().all(|byte| *byte == 0),
+        }
+    }
+
     fn declared(field: &FieldDescriptor) -> Self {
         let oneof = field.containing_oneof();
         field!(

@@ -1,288 +1,109 @@
-//! [`Reader`]: encodes JSON as protobuf. Each value is encoded as it was written, or is refused.
+//! [`Reader`]: encodes JSON as protobuf in one pass. Each value is encoded as it was written, or is refused.
 //!
 //! The deserializer of prost-reflect rounds integers and times, drops negative zero and repeated
 //! keys, and refuses several valid forms.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, HashSet},
-    fmt,
-    ops::Range,
-};
+use std::{collections::HashSet, ops::Range};
 
 use foldhash::fast::RandomState;
+use jiter::{Jiter, Peek};
 use prost::{
     Message as _,
     encoding::{WireType, encode_key, encode_varint, encoded_len_varint},
 };
 use prost_reflect::{DynamicMessage, Kind};
-use serde::{
-    Deserialize, Deserializer,
-    de::{
-        DeserializeSeed, Error, IgnoredAny, IntoDeserializer, MapAccess, SeqAccess, Visitor,
-        value::MapDeserializer,
-    },
-};
-use serde_json::value::RawValue;
+use serde::de::value::{self, StrDeserializer};
 use smallvec::SmallVec;
 
 use super::{
     cbor,
-    explain::{unknown_field, unknown_value},
+    explain::{Mistake, given_twice, unknown_field, unknown_value},
     plan::{Field, Form, Plan, Plans},
+    room::{ENTRY_BYTES, ITEM_BYTES, PATH_BYTES, Room},
     scalar,
 };
 
-/// The settings of one conversion.
-pub(super) struct Settings<'a> {
+type Result<T = ()> = std::result::Result<T, Mistake>;
+
+/// The methods read a value whose first byte they were given, and append its encoding.
+pub(super) struct Reader<'a> {
     pub(super) plans: &'a Plans,
     pub(super) ignores_unknown: bool,
     pub(super) expands_cbor: bool,
-}
-
-impl Settings<'_> {
-    /// Appends the encoding of a whole message.
-    pub(super) fn read<'de, D: Deserializer<'de>>(
-        &self,
-        json: D,
-        out: &mut Vec<u8>,
-    ) -> Result<(), D::Error> {
-        Reader {
-            of: self.plans.root(),
-            settings: self,
-            depth: 0,
-            out,
-        }
-        .message(json)
-    }
-
-    /// Fails for an unknown name, unless such names are ignored.
-    fn unknown<E: Error>(&self, explain: impl FnOnce() -> String) -> Result<(), E> {
-        if self.ignores_unknown {
-            return Ok(());
-        }
-        Err(E::custom(explain()))
-    }
-}
-
-/// Reads the JSON of a message ([`Plan`]), of a [`Field`] or of one [`Item`], and appends its encoding.
-struct Reader<'a, T> {
-    of: &'a T,
-    settings: &'a Settings<'a>,
-    /// Number of enclosing messages that the current deserializer has entered.
-    depth: u8,
-    out: &'a mut Vec<u8>,
+    pub(super) room: &'a Room,
+    pub(super) text: &'a str,
+    pub(super) json: Jiter<'a>,
+    /// Number of enclosing messages.
+    pub(super) depth: u32,
+    pub(super) out: Vec<u8>,
 }
 
 /// The position of a field in its plan, and the place of its encoding.
 type Written = (usize, Range<usize>);
 
-/// One value of a field.
-struct Item<'a> {
-    field: &'a Field,
-    /// `None` for a scalar.
-    plan: Option<&'a Plan>,
-    /// Whether the default value is left out.
-    omits_default: bool,
-}
-
-impl<T> Reader<'_, T> {
-    #[inline]
-    const fn with<'b, U>(&'b mut self, of: &'b U) -> Reader<'b, U> {
-        Reader {
-            of,
-            settings: self.settings,
-            depth: self.depth,
-            out: self.out,
-        }
+impl<'a> Reader<'a> {
+    pub(super) fn read(mut self) -> Result<Vec<u8>> {
+        let (first, plan) = (self.json.peek()?, self.plans.root());
+        let whole = Kind::Message(plan.descriptor.clone());
+        self.message(plan, first)
+            .map_err(|mistake| mistake.in_value(&whole))?;
+        self.json.finish()?;
+        Ok(self.out)
     }
 
-    /// Appends the key of a field, and returns the position of its value. One byte is reserved for a length.
-    #[inline]
-    fn open(&mut self, number: u32, wire: WireType) -> usize {
-        encode_key(number, wire, self.out);
-        if wire == WireType::LengthDelimited {
-            self.out.push(0);
-        }
-        self.out.len()
-    }
-
-    /// Completes the value that begins at `start`.
-    #[inline]
-    fn close(&mut self, number: u32, wire: WireType, start: usize) {
-        let len = self.out.len() - start;
-        match wire {
-            WireType::LengthDelimited if len < 0x80 => self.out[start - 1] = len as u8,
-            WireType::LengthDelimited => {
-                let more = encoded_len_varint(len as u64) - 1;
-                self.out.resize(start + more + len, 0);
-                self.out.copy_within(start..start + len, start + more);
-                encode_varint(len as u64, &mut &mut self.out[start - 1..start + more]);
+    fn message(&mut self, plan: &Plan, first: Peek) -> Result {
+        // A `Value` is no level of its own in JSON.
+        let level = u32::from(plan.form != Form::Value);
+        self.depth += level;
+        self.room.check(self.depth, 0)?;
+        self.room.charge(ITEM_BYTES)?;
+        match plan.form {
+            _ if plan.is_cbor && self.expands_cbor => {
+                let value = cbor::read(self.skip(first)?, self.room)?;
+                prost::encoding::bytes::encode(1, &value, &mut self.out);
             }
-            WireType::StartGroup => encode_key(number, WireType::EndGroup, self.out),
-            _ => {}
+            Form::Object | Form::Any if first != Peek::Object => return Err(self.invalid(first)),
+            Form::Object => self.fields(plan, false)?,
+            Form::Any => self.any()?,
+            Form::Wrapper => self.values(&plan.fields[0], first)?,
+            Form::Value => self.values(plan.variant_for(first)?, first)?,
+            Form::Time | Form::Mask => self.spelled(plan, first)?,
         }
-    }
-
-    /// Completes a length-delimited field whose key is at `before`, or removes it if it is empty.
-    fn close_unless_empty(&mut self, number: u32, before: usize, start: usize) {
-        if self.out.len() == start {
-            self.out.truncate(before);
-        } else {
-            self.close(number, WireType::LengthDelimited, start);
-        }
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Reader<'_, Item<'_>> {
-    /// Whether the value is known. An unknown value of an enum can be ignored.
-    type Value = bool;
-
-    #[inline]
-    fn deserialize<D: Deserializer<'de>>(mut self, json: D) -> Result<bool, D::Error> {
-        let (
-            Item {
-                field,
-                plan,
-                omits_default,
-            },
-            before,
-        ) = (self.of, self.out.len());
-        // The list has the key of packed values.
-        let start = if field.is_packed {
-            before
-        } else {
-            self.open(field.number, field.wire)
-        };
-        let is_known = match plan {
-            Some(plan) => self.with(*plan).message(json).map(|()| true)?,
-            None => self.scalar(json)?,
-        };
-        let is_default = |value: &[u8]| match field.wire {
-            WireType::LengthDelimited => value.is_empty(),
-            _ => value.iter().all(|byte| *byte == 0),
-        };
-        if !is_known || *omits_default && is_default(&self.out[start..]) {
-            self.out.truncate(before);
-        } else if !field.is_packed {
-            self.close(field.number, field.wire, start);
-        }
-        Ok(is_known)
-    }
-}
-
-impl Reader<'_, Item<'_>> {
-    #[inline]
-    fn scalar<'de, D: Deserializer<'de>>(&mut self, json: D) -> Result<bool, D::Error> {
-        let kind = &self.of.field.kind;
-        if matches!(kind, Kind::String) {
-            return json.deserialize_str(Text(self.out)).map(|()| true);
-        }
-        let raw = <&RawValue>::deserialize(json)?;
-        let string = raw
-            .get()
-            .strip_prefix('"')
-            .and_then(|text| text.strip_suffix('"'));
-        let text = match string {
-            Some(text) if text.contains('\\') => {
-                Cow::Owned(String::deserialize(raw).map_err(Error::custom)?)
-            }
-            _ => Cow::Borrowed(string.unwrap_or_else(|| raw.get())),
-        };
-        match (
-            scalar::encode(kind, &text, string.is_some(), self.out),
-            kind,
-        ) {
-            (Some(()), _) => Ok(true),
-            (None, Kind::Enum(values)) if string.is_some() => self
-                .settings
-                .unknown(|| unknown_value(&text, values))
-                .map(|()| false),
-            (None, Kind::Enum(_)) => {
-                Err(Error::custom(format!("unrecognized enum value '{text}'")))
-            }
-            (None, _) => Err(Error::custom(format!("invalid value {raw}"))),
-        }
-    }
-}
-
-/// Appends a string, which is then scanned only once.
-struct Text<'a>(&'a mut Vec<u8>);
-
-impl Visitor<'_> for Text<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string")
-    }
-
-    #[inline]
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.0.extend_from_slice(text.as_bytes());
-        Ok(())
-    }
-}
-
-impl<'de> Reader<'_, Plan> {
-    fn message<D: Deserializer<'de>>(mut self, json: D) -> Result<(), D::Error> {
-        if self.depth == DESERIALIZER_DEPTH {
-            self.depth = 0;
-            return self
-                .message(<&RawValue>::deserialize(json)?)
-                .map_err(Error::custom);
-        }
-        self.depth += 1;
-        let plan = self.of;
-        let encoded = match plan.form {
-            _ if plan.is_cbor && self.settings.expands_cbor => cbor::read(json)?,
-            Form::Object | Form::Any => return json.deserialize_map(self),
-            Form::Wrapper => return self.with(&plan.fields[0]).visit_some(json),
-            Form::Dynamic(dynamic) => dynamic.deserialize(json)?,
-            Form::Time | Form::Mask => {
-                let text = String::deserialize(json)?;
-                if plan.form == Form::Time {
-                    scalar::check_time(&text).map_err(Error::custom)?;
-                }
-                let text = IntoDeserializer::<D::Error>::into_deserializer(text);
-                DynamicMessage::deserialize(plan.descriptor.clone(), text)?.encode_to_vec()
-            }
-        };
-        self.out.extend_from_slice(&encoded);
+        self.depth -= level;
         Ok(())
     }
 
-    fn fields<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
-        let plan = self.of;
+    /// Reads an object. The object of an `Any` also has its type.
+    fn fields(&mut self, plan: &Plan, has_type: bool) -> Result {
         let (mut seen, mut oneofs) = (SmallVec::<Written, 8>::new(), SmallVec::<usize, 2>::new());
         // The position after the highest one that was seen.
         let mut next = 0;
-        while let Some(name) = object.next_key_seed(Name)? {
-            let Some(position) = plan.named(&name, next) else {
-                let known = plan
-                    .descriptor
-                    .fields()
-                    .map(|field| field.json_name().to_owned());
-                self.settings.unknown(|| unknown_field(&name, known))?;
-                object.next_value::<IgnoredAny>()?;
-                continue;
-            };
-            let (field, before) = (&plan.fields[position], self.out.len());
-            object.next_value_seed(self.with(field))?;
-            if let Some(oneof) = field.oneof.filter(|_| self.out.len() > before) {
-                if oneofs.contains(&oneof) {
-                    let oneof = plan.descriptor.oneofs().nth(oneof);
-                    let name = oneof.as_ref().map_or("", |oneof| oneof.name());
-                    return Err(Error::custom(format!(
-                        "multiple fields provided for oneof '{name}'"
-                    )));
+        let mut key = self.json.known_object()?;
+        while let Some(name) = key {
+            if let Some((position, is_json_name)) = plan.named(name, next) {
+                let (field, before) = (&plan.fields[position], self.out.len());
+                let name = field.spelling(is_json_name);
+                self.field(field).map_err(|it| it.below(name))?;
+                if position < next && seen.iter().any(|(other, _)| *other == position) {
+                    return Err(given_twice(name).into());
                 }
-                oneofs.push(oneof);
+                if let Some(oneof) = field.oneof.filter(|_| self.out.len() > before) {
+                    if oneofs.contains(&oneof) {
+                        let oneof = plan.descriptor.oneofs().nth(oneof);
+                        let name = oneof.as_ref().map_or("", |oneof| oneof.name());
+                        return Err(format!("multiple fields provided for oneof '{name}'").into());
+                    }
+                    oneofs.push(oneof);
+                }
+                seen.push((position, before..self.out.len()));
+                next = next.max(position + 1);
+            } else if self.ignores_unknown || has_type && name == TYPE {
+                self.json.next_skip()?;
+            } else {
+                let known = plan.descriptor.fields().map(|it| it.json_name().to_owned());
+                return Err(unknown_field(name, known).into());
             }
-            if position < next && seen.iter().any(|(other, _)| *other == position) {
-                return Err(given_twice(&name));
-            }
-            seen.push((position, before..self.out.len()));
-            next = next.max(position + 1);
+            key = self.json.next_key()?;
         }
         if !seen.is_sorted_by_key(|(position, _)| position) {
             self.sort(&mut seen);
@@ -302,197 +123,239 @@ impl<'de> Reader<'_, Plan> {
         }
     }
 
-    fn any<A: MapAccess<'de>>(&mut self, mut object: A) -> Result<(), A::Error> {
-        // The type may follow the fields.
-        let mut entries = BTreeMap::new();
-        while let Some((name, value)) = object.next_entry::<String, &RawValue>()? {
-            if entries.insert(name.clone(), value).is_some() {
-                return Err(given_twice(&name));
+    fn any(&mut self) -> Result {
+        // The type may follow the fields, so a first reading notes where these values begin.
+        let (mut ahead, mut starts, mut other) = (self.json.clone(), [None, None], None);
+        let mut key = ahead.known_object()?;
+        while let Some(name) = key {
+            match [TYPE, VALUE].iter().position(|known| *known == name) {
+                Some(at) if starts[at].is_some() => return Err(given_twice(name).into()),
+                Some(at) => starts[at] = Some(ahead.clone()),
+                None => other = other.or_else(|| Some(name.to_owned())),
             }
+            ahead.next_skip()?;
+            key = ahead.next_key()?;
         }
-        if entries.is_empty() {
-            return Ok(());
-        }
-        let url = entries
-            .remove("@type")
-            .ok_or_else(|| Error::missing_field("@type"))?;
-        let url = String::deserialize(url).map_err(Error::custom)?;
-        let content = self.settings.plans.of_url(&url).map_err(Error::custom)?;
-        prost::encoding::string::encode(1, &url, self.out);
+        let (mut url, value) = match starts {
+            [Some(url), value] => (url, value),
+            [None, None] if other.is_none() => return self.skip(Peek::Object).map(drop),
+            _ => return Err("missing field `@type`".into()),
+        };
+        let url = url.next_str()?.to_owned();
+        let content = self.plans.of_url(&url)?;
+        prost::encoding::string::encode(1, &url, &mut self.out);
         let (before, start) = (self.out.len(), self.open(2, WireType::LengthDelimited));
         // Implementations disagree on whether `Empty` has a "value".
-        let has_value = content.form != Form::Object
-            || (content.descriptor.full_name() == "google.protobuf.Empty"
-                && entries.contains_key("value"));
-        let read = if has_value {
-            let value = entries
-                .remove("value")
-                .ok_or_else(|| Error::missing_field("value"))?;
-            for name in entries.keys() {
-                self.settings
-                    .unknown(|| unknown_field(name, ["value".to_owned()]))?;
-            }
-            self.with(&*content).message(value)
+        let is_empty = content.descriptor.full_name() == "google.protobuf.Empty";
+        if content.form == Form::Object && !(is_empty && value.is_some()) {
+            self.fields(&content, true)?;
         } else {
-            self.with(&*content)
-                .fields(MapDeserializer::new(entries.into_iter()))
-        };
-        read.map_err(Error::custom)?;
+            self.json = value.ok_or("missing field `value`")?;
+            if let Some(name) = other.filter(|_| !self.ignores_unknown) {
+                return Err(unknown_field(&name, [VALUE.to_owned()]).into());
+            }
+            let first = self.json.peek()?;
+            self.message(&content, first)?;
+            self.json = ahead;
+        }
         self.close_unless_empty(2, before, start);
         Ok(())
     }
-}
 
-impl<'de> Visitor<'de> for Reader<'_, Plan> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, object: A) -> Result<(), A::Error> {
-        match self.of.form {
-            Form::Any => self.any(object),
-            _ => self.fields(object),
+    /// Reads a time or a mask, through prost-reflect.
+    fn spelled(&mut self, plan: &Plan, first: Peek) -> Result {
+        if first != Peek::String {
+            return Err(self.invalid(first));
         }
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Reader<'_, Field> {
-    type Value = ();
-
-    #[inline]
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        let is_cbor = || {
-            self.settings
-                .plans
-                .within(self.of)
-                .is_some_and(|plan| plan.is_cbor)
-        };
-        if !self.of.is_list
-            && (self.settings.expands_cbor && is_cbor() || scalar::accepts_null(&self.of.kind))
-        {
-            return self.visit_some(json);
+        let text = self.json.known_str()?;
+        if plan.form == Form::Time {
+            scalar::check_time(text)?;
         }
-        json.deserialize_option(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Reader<'_, Field> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.of.is_list {
-            "a list"
-        } else {
-            "an object"
-        })
-    }
-
-    fn visit_none<E: Error>(self) -> Result<(), E> {
+        self.room.check(0, text.matches(',').count() * PATH_BYTES)?;
+        let text = StrDeserializer::<value::Error>::new(text);
+        let message = DynamicMessage::deserialize(plan.descriptor.clone(), text);
+        let message = message.map_err(|error| error.to_string())?;
+        self.out.append(&mut message.encode_to_vec());
         Ok(())
     }
 
+    /// Reads the value after the name of a field. For most types, `null` stands for no value.
     #[inline]
-    fn visit_some<D: Deserializer<'de>>(mut self, json: D) -> Result<(), D::Error> {
-        let field = self.of;
-        if field.is_list {
-            return json.deserialize_seq(self);
+    fn field(&mut self, field: &Field) -> Result {
+        let first = self.json.peek()?;
+        if first == Peek::Null {
+            let is_cbor = self.plans.within(field).is_some_and(|plan| plan.is_cbor);
+            if field.is_list || !(self.expands_cbor && is_cbor || scalar::accepts_null(&field.kind))
+            {
+                return Ok(self.json.known_null()?);
+            }
         }
-        if field.is_map {
-            return json.deserialize_map(self);
-        }
-        let plan = self.settings.plans.within(field);
-        let item = Item {
-            field,
-            plan: plan.as_deref(),
-            omits_default: !field.has_presence,
-        };
-        self.with(&item).deserialize(json).map(drop)
+        self.values(field, first)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<(), A::Error> {
-        let (field, before, plan) = (self.of, self.out.len(), self.settings.plans.within(self.of));
-        let item = Item {
-            field,
-            plan: plan.as_deref(),
-            omits_default: false,
-        };
+    #[inline]
+    fn values(&mut self, field: &Field, first: Peek) -> Result {
+        let plan = self.plans.within(field);
+        match (plan.as_deref(), first) {
+            (plan, _) if !field.is_list && !field.is_map => {
+                return self.item(field, plan, !field.has_presence, first).map(drop);
+            }
+            (plan, Peek::Array) if field.is_list => self.list(field, plan),
+            (Some(entry), Peek::Object) if field.is_map => self.map(field.number, entry),
+            _ => Err(self.invalid(first)),
+        }
+        .map_err(|mistake| mistake.in_collection(field))
+    }
+
+    fn list(&mut self, field: &Field, plan: Option<&Plan>) -> Result {
+        let before = self.out.len();
         let packed = field
             .is_packed
             .then(|| self.open(field.number, WireType::LengthDelimited));
-        while list.next_element_seed(self.with(&item))?.is_some() {}
+        let (mut next, mut index) = (self.json.known_array()?, 0);
+        while let Some(first) = next {
+            self.room.charge(ITEM_BYTES)?;
+            self.item(field, plan, false, first)
+                .map_err(|mistake| mistake.at_index(index))?;
+            (next, index) = (self.json.array_step()?, index + 1);
+        }
         if let Some(start) = packed {
             self.close_unless_empty(field.number, before, start);
         }
         Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
-        let (number, plans) = (self.of.number, self.settings.plans);
-        let entry = plans
-            .within(self.of)
-            .ok_or_else(|| Error::custom("a map has no entries"))?;
-        let (keys, field) = entry.pair().map_err(Error::custom)?;
-        let plan = plans.within(field);
-        let value = Item {
-            field,
-            plan: plan.as_deref(),
-            omits_default: false,
-        };
+    fn map(&mut self, number: u32, entry: &Plan) -> Result {
+        let (keys, values) = entry.pair()?;
+        let plan = self.plans.within(values);
         let mut seen = HashSet::<SmallVec<u8, 16>, RandomState>::default();
-        while let Some(name) = object.next_key_seed(Name)? {
+        let mut name = String::new();
+        let mut key = self.json.known_object()?;
+        while let Some(text) = key {
+            text.clone_into(&mut name);
+            self.room.charge(ENTRY_BYTES)?;
             let (before, start) = (self.out.len(), self.open(number, WireType::LengthDelimited));
-            let key = self.open(keys.number, keys.wire);
-            scalar::encode(&keys.kind, &name, keys.kind == Kind::String, self.out)
-                .ok_or_else(|| Error::custom(format!("invalid key '{name}'")))?;
-            let is_new = seen.insert(SmallVec::from(&self.out[key..]));
-            self.close(keys.number, keys.wire, key);
-            if object.next_value_seed(self.with(&value))? {
+            let key_start = self.open(keys.number, keys.wire);
+            scalar::encode(&keys.kind, &name, keys.kind == Kind::String, &mut self.out)
+                .ok_or_else(|| format!("invalid key '{name}'"))?;
+            if !seen.insert(SmallVec::from(&self.out[key_start..])) {
+                return Err(given_twice(&name).into());
+            }
+            self.close(keys.number, keys.wire, key_start);
+            let first = self.json.peek()?;
+            let is_known = self.item(values, plan.as_deref(), false, first);
+            if is_known.map_err(|mistake| mistake.below(&name))? {
                 self.close(number, WireType::LengthDelimited, start);
             } else {
                 self.out.truncate(before);
             }
-            if !is_new {
-                return Err(given_twice(&name));
-            }
+            key = self.json.next_key()?;
         }
         Ok(())
     }
-}
 
-/// Reads a key of an object, without a copy unless it has an escape.
-struct Name;
-
-impl<'de> DeserializeSeed<'de> for Name {
-    type Value = Cow<'de, str>;
+    /// Reads one value of a field, and returns whether it is known. An unknown value of an enum can be ignored.
+    #[inline(always)]
+    fn item(
+        &mut self,
+        field: &Field,
+        plan: Option<&Plan>,
+        omits_default: bool,
+        first: Peek,
+    ) -> Result<bool> {
+        let before = self.out.len();
+        // The list has the key of packed values.
+        let start = if field.is_packed {
+            before
+        } else {
+            self.open(field.number, field.wire)
+        };
+        let is_known = match plan {
+            Some(plan) => self.message(plan, first).map(|()| true),
+            None => self.scalar(&field.kind, first),
+        };
+        let is_known = is_known.map_err(|mistake| mistake.in_value(&field.kind))?;
+        if !is_known || omits_default && field.is_default(&self.out[start..]) {
+            self.out.truncate(before);
+        } else if !field.is_packed {
+            self.close(field.number, field.wire, start);
+        }
+        Ok(is_known)
+    }
 
     #[inline]
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
-        json.deserialize_str(self)
+    fn scalar(&mut self, kind: &Kind, first: Peek) -> Result<bool> {
+        let (start, is_string) = (self.json.current_index(), first == Peek::String);
+        let text = if is_string {
+            self.json.known_str()?
+        } else {
+            self.skip(first)?
+        };
+        match (scalar::encode(kind, text, is_string, &mut self.out), kind) {
+            (Some(()), _) => Ok(true),
+            (None, Kind::Enum(_)) if is_string && self.ignores_unknown => Ok(false),
+            (None, Kind::Enum(values)) if is_string => Err(unknown_value(text, values).into()),
+            (None, Kind::Enum(_)) => Err(format!("unrecognized enum value '{text}'").into()),
+            _ => Err(Mistake::invalid(
+                &self.text[start..self.json.current_index()],
+            )),
+        }
     }
-}
 
-impl<'de> Visitor<'de> for Name {
-    type Value = Cow<'de, str>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
-    }
-
+    /// Checks the syntax of a value, and returns its text.
     #[inline]
-    fn visit_borrowed_str<E: Error>(self, name: &'de str) -> Result<Self::Value, E> {
-        Ok(Cow::Borrowed(name))
+    fn skip(&mut self, first: Peek) -> Result<&'a str> {
+        let start = self.json.current_index();
+        if first.is_num() {
+            self.json.known_number_bytes(first)?;
+        } else {
+            self.json.known_skip(first)?;
+        }
+        Ok(&self.text[start..self.json.current_index()])
     }
 
-    fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        Ok(Cow::Owned(name.to_owned()))
+    #[cold]
+    fn invalid(&mut self, first: Peek) -> Mistake {
+        self.skip(first).map_or_else(|it| it, Mistake::invalid)
+    }
+
+    /// Appends the key of a field, and returns the position of its value. One byte is reserved for a length.
+    #[inline]
+    fn open(&mut self, number: u32, wire: WireType) -> usize {
+        encode_key(number, wire, &mut self.out);
+        if wire == WireType::LengthDelimited {
+            self.out.push(0);
+        }
+        self.out.len()
+    }
+
+    /// Completes the value that begins at `start`.
+    #[inline]
+    fn close(&mut self, number: u32, wire: WireType, start: usize) {
+        let len = self.out.len() - start;
+        match wire {
+            WireType::LengthDelimited if len < 0x80 => self.out[start - 1] = len as u8,
+            WireType::LengthDelimited => {
+                let more = encoded_len_varint(len as u64) - 1;
+                self.out.resize(start + more + len, 0);
+                self.out.copy_within(start..start + len, start + more);
+                encode_varint(len as u64, &mut &mut self.out[start - 1..start + more]);
+            }
+            WireType::StartGroup => encode_key(number, WireType::EndGroup, &mut self.out),
+            _ => {}
+        }
+    }
+
+    /// Completes a length-delimited field whose key is at `before`, or removes it if it is empty.
+    fn close_unless_empty(&mut self, number: u32, before: usize, start: usize) {
+        if self.out.len() == start {
+            self.out.truncate(before);
+        } else {
+            self.close(number, WireType::LengthDelimited, start);
+        }
     }
 }
 
-fn given_twice<E: Error>(name: &str) -> E {
-    E::custom(format!("'{name}' is given twice"))
-}
-
-/// Levels of messages after which a new deserializer reads on. serde_json stops at 128 brackets, and a message in a list takes two.
-const DESERIALIZER_DEPTH: u8 = 50;
+/// The keys of an `Any`.
+pub(super) const TYPE: &str = "@type";
+pub(super) const VALUE: &str = "value";

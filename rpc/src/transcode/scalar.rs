@@ -1,13 +1,16 @@
-//! Encodes the JSON of scalar values. Numbers are read from their text, so that no digit is lost.
+//! Converts scalar values in both directions. Numbers are read from their text, so that no digit is lost.
 
-use std::str::FromStr;
+use std::{collections::TryReserveError, str::FromStr};
 
 use base64::{
     Engine as _, alphabet,
-    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig, general_purpose::STANDARD},
 };
-use prost::encoding::encode_varint;
+use jiter::{JsonFormat, JsonWriter};
+use prost::encoding::{WireType, encode_varint};
 use prost_reflect::Kind;
+
+use crate::proto::{DecodeError, take_fixed, take_varint, utf8};
 
 /// Appends a value without its key and its length. `text` is a string without its quotes, or any
 /// other JSON value. Returns `None` if the value does not match `kind`.
@@ -36,6 +39,118 @@ pub(super) fn encode(kind: &Kind, text: &str, is_string: bool, out: &mut Vec<u8>
         Kind::String | Kind::Bytes | Kind::Bool | Kind::Message(_) => return None,
     }
     Some(())
+}
+
+/// A value that is no message.
+#[derive(Clone, Copy)]
+pub(super) enum Scalar<'a> {
+    Bool(bool),
+    /// An integer with 32 bits.
+    Number(i64),
+    /// An integer with 64 bits. JSON has it as a string.
+    Signed(i64),
+    Unsigned(u64),
+    Float(f32),
+    Double(f64),
+    Text(&'a str),
+    Bytes(&'a [u8]),
+    Enum(i32),
+}
+
+/// The key of an entry of a map.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key<'a> {
+    Signed(i64),
+    Unsigned(u64),
+    /// The first bytes of the text decide most comparisons.
+    Text(u64, &'a str),
+}
+
+impl<'a> Scalar<'a> {
+    /// Takes the next number, or all bytes as text or as bytes. As in protobuf, a number is truncated to its type.
+    #[inline(always)]
+    pub(super) fn take(kind: &Kind, rest: &mut &'a [u8]) -> Result<Self, DecodeError> {
+        let bits = match kind.wire_type() {
+            WireType::Varint => take_varint(rest)?,
+            WireType::ThirtyTwoBit => u32::from_le_bytes(take_fixed(rest)?).into(),
+            WireType::SixtyFourBit => u64::from_le_bytes(take_fixed(rest)?),
+            _ => 0,
+        };
+        let zigzag = |bits: u64| (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed();
+        Ok(match kind {
+            Kind::Bool => Self::Bool(bits != 0),
+            Kind::Int32 | Kind::Sfixed32 => Self::Number((bits as i32).into()),
+            Kind::Uint32 | Kind::Fixed32 => Self::Number((bits as u32).into()),
+            Kind::Sint32 => Self::Number(zigzag((bits as u32).into())),
+            Kind::Int64 | Kind::Sfixed64 => Self::Signed(bits.cast_signed()),
+            Kind::Sint64 => Self::Signed(zigzag(bits)),
+            Kind::Uint64 | Kind::Fixed64 => Self::Unsigned(bits),
+            Kind::Float => Self::Float(f32::from_bits(bits as u32)),
+            Kind::Double => Self::Double(f64::from_bits(bits)),
+            Kind::Enum(_) => Self::Enum(bits as i32),
+            Kind::String => Self::Text(utf8(std::mem::take(rest))?),
+            Kind::Bytes | Kind::Message(_) => Self::Bytes(std::mem::take(rest)),
+        })
+    }
+
+    #[inline(always)]
+    pub(super) fn write(
+        self,
+        kind: &Kind,
+        out: &mut JsonWriter<'_, impl JsonFormat>,
+    ) -> Result<(), TryReserveError> {
+        let not_finite = |number| match number {
+            f64::INFINITY => "Infinity",
+            f64::NEG_INFINITY => "-Infinity",
+            _ => "NaN",
+        };
+        match self {
+            Self::Bool(value) => out.write_bool(value),
+            Self::Number(number) => out.write_i64(number),
+            Self::Signed(number) => out.write_str(itoa::Buffer::new().format(number)),
+            Self::Unsigned(number) => out.write_str(itoa::Buffer::new().format(number)),
+            Self::Float(number) if number.is_finite() => out.write_f32(number),
+            Self::Double(number) if number.is_finite() => out.write_f64(number),
+            Self::Float(number) => out.write_str(not_finite(number.into())),
+            Self::Double(number) => out.write_str(not_finite(number)),
+            Self::Text(text) => out.write_str(text),
+            Self::Bytes(bytes) => out.write_str(&STANDARD.encode(bytes)),
+            Self::Enum(number) => match kind.as_enum().and_then(|it| it.get_value(number)) {
+                Some(value) if value.full_name() == "google.protobuf.NULL_VALUE" => {
+                    out.write_null()
+                }
+                Some(value) => out.write_str(value.name()),
+                None => out.write_i64(number.into()),
+            },
+        }
+    }
+
+    #[inline]
+    pub(super) fn into_key(self) -> Result<Key<'a>, &'static str> {
+        let text = match self {
+            Self::Number(key) | Self::Signed(key) => return Ok(Key::Signed(key)),
+            Self::Unsigned(key) => return Ok(Key::Unsigned(key)),
+            Self::Bool(key) => ["false", "true"][usize::from(key)],
+            Self::Text(key) => key,
+            _ => return Err("protobuf does not allow the type of a map's keys"),
+        };
+        let first = std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(0));
+        Ok(Key::Text(u64::from_be_bytes(first), text))
+    }
+}
+
+impl Key<'_> {
+    #[inline]
+    pub(super) fn write(
+        self,
+        out: &mut JsonWriter<'_, impl JsonFormat>,
+    ) -> Result<(), TryReserveError> {
+        match self {
+            Self::Signed(key) => out.write_key_i64(key),
+            Self::Unsigned(key) => out.write_key_u64(key),
+            Self::Text(_, key) => out.write_key(key),
+        }
+    }
 }
 
 /// Returns whether `null` is a value of this type, rather than the absence of a value.

@@ -1,22 +1,17 @@
 //! [`Transcoder`]: converts the messages of one type.
 
-use std::{cell::Cell, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use jiter::{Jiter, JsonFormat, JsonWriter};
 use prost_reflect::MessageDescriptor;
-use serde_json::Deserializer;
-use serde_path_to_error::Track;
+use smallvec::SmallVec;
 
-use super::{
-    cost::{Cost, exceeded},
-    explain::mismatch,
-    plan::Plans,
-    read::Settings,
-    write::Writer,
-};
+use super::{plan::Plans, read::Reader, room::Room, write::Writer};
 use crate::{
     call::check_size,
     method::MAX_MESSAGE_BYTES,
+    proto::memory_limit_bytes,
     status::{Result, Status},
 };
 
@@ -108,36 +103,22 @@ impl Transcoder {
     /// Returns `INVALID_ARGUMENT` with the path of the field and its allowed values, or `RESOURCE_EXHAUSTED` if the message is too large.
     pub fn to_protobuf(&self, json: &[u8]) -> Result<Bytes> {
         let message = &self.plans.root;
-        Cost::check_json(json, message, self.max_decoded_bytes)?;
-        let settings = Settings {
-            plans: &self.plans,
-            ignores_unknown: self.ignores_unknown,
-            expands_cbor: self.expands_cbor,
-        };
+        let room = Room::new(memory_limit_bytes(self.max_decoded_bytes, json.len()));
         let text = simdutf8::compat::from_utf8(json).map_err(|error| {
             Status::invalid_argument(format!("the message is not valid JSON: {error}"))
         })?;
-        let (mut reader, mut encoded) = (
-            Deserializer::from_str(text),
-            Vec::with_capacity(json.len() / 2),
-        );
-        if let Err(error) = settings
-            .read(&mut reader, &mut encoded)
-            .and_then(|()| reader.end())
-        {
-            // Tracking the path copies each name, so only a second reading does that.
-            let (mut reader, mut track) = (Deserializer::from_str(text), Track::new());
-            encoded.clear();
-            let _ = settings.read(
-                serde_path_to_error::Deserializer::new(&mut reader, &mut track),
-                &mut encoded,
-            );
-            return Err(Status::invalid_argument(mismatch(
-                message,
-                &track.path(),
-                &error,
-            )));
-        }
+        let reader = Reader {
+            plans: &self.plans,
+            ignores_unknown: self.ignores_unknown,
+            expands_cbor: self.expands_cbor,
+            room: &room,
+            text,
+            json: Jiter::new(json),
+            depth: 0,
+            out: Vec::with_capacity(json.len()),
+        };
+        let encoded = reader.read();
+        let encoded = encoded.map_err(|mistake| mistake.into_status(json, message, &room))?;
         check_size(encoded.len(), self.max_message_bytes, message.full_name())?;
         Ok(encoded.into())
     }
@@ -148,24 +129,35 @@ impl Transcoder {
     /// Returns `INTERNAL` if the message is malformed, or contains an `Any` of a type that the descriptors lack.
     pub fn to_json(&self, message: Bytes) -> Result<String> {
         let json = self.to_json_bytes(&message)?;
-        Ok(String::from_utf8(json).expect("serde_json writes UTF-8"))
+        Ok(String::from_utf8(json).expect("the writer takes only UTF-8"))
     }
 
     /// Same as [`to_json`](Self::to_json), without another check of the text.
     pub(crate) fn to_json_bytes(&self, message: &[u8]) -> Result<Vec<u8>> {
+        let mut json = Vec::with_capacity(2 * message.len() + 128);
+        if self.is_pretty {
+            self.write(message, JsonWriter::pretty(&mut json, 2))?;
+        } else {
+            self.write(message, JsonWriter::new(&mut json))?;
+        }
+        Ok(json)
+    }
+
+    fn write(&self, message: &[u8], out: JsonWriter<'_, impl JsonFormat>) -> Result<()> {
+        let room = Room::new(self.max_decoded_bytes.unwrap_or(0).max(MIN_WRITING_BYTES));
         let writer = Writer {
             plans: &self.plans,
             emits_defaults: self.emits_defaults,
             expands_cbor: self.expands_cbor,
-            limit_bytes: self.max_decoded_bytes.unwrap_or(0).max(MIN_WRITING_BYTES),
-            is_exceeded: Cell::new(false),
+            room: &room,
+            spans: SmallVec::new(),
+            depth: 0,
+            out,
         };
-        writer.write(message, self.is_pretty).map_err(|error| {
-            if writer.is_exceeded.get() {
-                return exceeded(writer.limit_bytes);
-            }
+        writer.write(message).map_err(|error| {
             let name = self.plans.root.full_name();
-            Status::internal(format!("cannot convert {name} to JSON: {error}"))
+            let invalid = || Status::internal(format!("cannot convert {name} to JSON: {error}"));
+            room.status().unwrap_or_else(invalid)
         })
     }
 }
