@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use blixard_rpc::transport::iroh::transport_config;
+use blixard_rpc::{Reach, transport::iroh::transport_config};
 use iroh::{
     Endpoint, EndpointAddr, SecretKey,
-    endpoint::{Connection, QuicTransportConfig, presets},
+    endpoint::{Connection, QuicTransportConfig},
 };
 
 use crate::{Outcome, tls::client_key};
@@ -52,7 +52,9 @@ async fn endpoint_with(
     config: QuicTransportConfig,
     key: SecretKey,
 ) -> Outcome<Endpoint> {
-    Ok(Endpoint::builder(presets::Minimal)
+    // All stacks get the same key exchange.
+    Ok(Reach::Direct
+        .endpoint()
         .secret_key(key)
         .alpns(vec![alpn.to_vec()])
         .transport_config(config)

@@ -84,7 +84,7 @@ pub(super) fn encode<T: Fields + Value>(value: &T, codec: Codec, out: &mut Bytes
     forget_refused();
     if size_of::<T>() > 0 && out.capacity() == 0 {
         // A small message would otherwise grow its buffer three times.
-        out.reserve(64);
+        *out = BytesMut::with_capacity(64);
     }
     let written = match codec {
         Codec::Protobuf => {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use super::{
@@ -47,8 +48,8 @@ pub(crate) struct Delivery {
     /// The destination of the caller's handle, whose queues order the call.
     destination: Destination,
     /// All destinations of the call, and its number in each.
-    entries: Mutex<Vec<(Destination, u64)>>,
-    handles: Mutex<Vec<Arc<Deliveries>>>,
+    entries: Mutex<SmallVec<(Destination, u64), 3>>,
+    handles: Mutex<SmallVec<Arc<Deliveries>, 2>>,
     /// Runtime that completes the call. Set when the request is queued.
     runtime: Mutex<Option<Handle>>,
     on_queued: Notify,

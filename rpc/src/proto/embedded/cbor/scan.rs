@@ -240,7 +240,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a head, and returns its argument.
-    #[inline]
+    #[inline(always)]
     pub(super) fn argument(&mut self) -> Result<u64> {
         match self.fixed::<1>()?[0] & !MAJOR {
             small @ ..24 => Ok(small.into()),
@@ -267,7 +267,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a string with a length.
-    #[inline]
+    #[inline(always)]
     pub(super) fn slice(&mut self) -> Result<&'a [u8]> {
         let len = usize::try_from(self.argument()?).unwrap_or(usize::MAX);
         self.rest.split_off(..len).ok_or_else(truncated)

@@ -97,11 +97,13 @@ impl<E: Editor> Writer<E> {
 
     #[inline]
     fn fixed<const N: usize>(&mut self, first: u8, bytes: [u8; N]) {
-        self.bytes.push(first);
-        self.bytes.extend_from_slice(&bytes);
+        // A single append checks the capacity once.
+        let mut all = [first; 9];
+        all[1..=N].copy_from_slice(&bytes);
+        self.bytes.extend_from_slice(&all[..=N]);
     }
 
-    #[inline]
+    #[inline(always)]
     fn string(&mut self, major: u8, bytes: &[u8]) {
         self.head(major, bytes.len() as u64);
         self.bytes.extend_from_slice(bytes);

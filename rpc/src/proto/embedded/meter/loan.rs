@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    mem,
+    mem::{self, ManuallyDrop},
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     time::Duration,
 };
@@ -13,7 +13,8 @@ use crate::{
 };
 
 thread_local! {
-    static LOAN: RefCell<Option<Loan>> = const { RefCell::new(None) };
+    /// `lend` always takes the loan back. With a destructor, each charge would first check the state of the thread.
+    static LOAN: RefCell<Option<ManuallyDrop<Loan>>> = const { RefCell::new(None) };
     /// Memory of the buffers of serde that exist now. It is outside of the loan, because each value reads it twice.
     static BUFFERED: Cell<usize> = const { Cell::new(0) };
 }
@@ -56,7 +57,7 @@ pub(crate) fn lend<T>(
         return decode();
     }
     BUFFERED.set(0);
-    LOAN.set(Some(Loan {
+    LOAN.set(Some(ManuallyDrop::new(Loan {
         budget: mem::replace(budget, Budget::for_message(0)),
         exceeded: None,
         room: isize::MAX,
@@ -64,9 +65,9 @@ pub(crate) fn lend<T>(
         buffer_depth: 0,
         copies_bytes: 0,
         failed_at: None,
-    }));
+    })));
     let decoded = catch_unwind(AssertUnwindSafe(decode));
-    let exceeded = LOAN.take().and_then(|loan| {
+    let exceeded = LOAN.take().map(ManuallyDrop::into_inner).and_then(|loan| {
         *budget = loan.budget;
         loan.exceeded
     });
@@ -131,7 +132,7 @@ impl Checkpoint {
 #[inline]
 pub(super) fn with<R>(work: impl FnOnce(&mut Loan) -> R) -> Option<R> {
     // Unlike `with_borrow_mut`, this is inlined.
-    LOAN.with(|loan| loan.borrow_mut().as_mut().map(work))
+    LOAN.with(|loan| loan.borrow_mut().as_deref_mut().map(work))
 }
 
 /// Makes a charge. If it fails, [`lend`] returns its error, whatever the type makes of the error that this function returns.

@@ -6,7 +6,7 @@ use std::{
     future::{Future, pending, poll_fn},
     pin::{Pin, pin},
     sync::{
-        Arc, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -21,10 +21,7 @@ use http::{
 use http_body::{Body as HttpBody, Frame};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::{
@@ -39,7 +36,7 @@ use crate::{
     admission::Caller,
     dispatch::BoxFuture,
     peers::Traffic,
-    platform::waking_workers,
+    platform::{lock, waking_workers},
     transport::grpc::{
         protocol::{Outbound, headers::is_grpc},
         socket::{Duplex, LINGER, linger},
@@ -81,14 +78,14 @@ async fn serve_calls(
     };
     let (connection, _presence) = ConnectionContext::new(shared, caller, socket, meter).await;
     let called = Arc::clone(&connection);
-    let (activity, mut active) = watch::channel(Activity::default());
-    let (latest, mut calls) = watch::channel(Weak::new());
+    let latest = Arc::new(Mutex::new(Latest::default()));
+    let watched = Arc::clone(&latest);
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (connection, activity) = (Arc::clone(&called), activity.clone());
+        let (connection, latest) = (Arc::clone(&called), Arc::clone(&latest));
         let method = connection.router.resolve(request.uri().path());
         let (call, admitted) = InFlight::begin(&connection, method);
-        latest.send_replace(Arc::downgrade(&call));
-        async move { Ok::<_, Infallible>(answer(&connection, activity, call, admitted, request).await) }
+        lock(&latest).begin(&call);
+        async move { Ok::<_, Infallible>(answer(&connection, latest, call, admitted, request).await) }
     });
     let mut builder = http1::Builder::new();
     builder
@@ -101,16 +98,43 @@ async fn serve_calls(
     let mut shutdown = connection.shutdown(Duration::ZERO);
     let mut demoted = pin!(connection.caller.demoted().fuse());
     let (mut drains, mut cut) = (false, None);
-    let mut idle = active.clone();
+    let mut unread = pin!(following(
+        &watched,
+        |it| it.number,
+        |it| unread_over_limit(it.call)
+    ));
     loop {
-        select! {
-            end = &mut http1 => {
-                if let Err(error) = end {
-                    tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
-                    connection.session.close(&format!("the connection broke: {error}"));
-                }
-                return;
+        let state = |it: &Latest| (it.number, it.activity);
+        let timed = following(&watched, state, move |it| it.activity.timed_out(drains));
+        // The latest call changes only while hyper is polled. These futures are polled after it, and so need no wake-up for that.
+        let served = async {
+            tokio::select! {
+                biased;
+                end = &mut http1 => Event::Ended(end),
+                event = timed => event,
+                limit = &mut unread => Event::Unread(limit),
             }
+        };
+        select! {
+            event = served => match event {
+                Event::Ended(Ok(())) => return,
+                Event::Ended(Err(error)) => {
+                    tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
+                    return connection.session.close(&format!("the connection broke: {error}"));
+                }
+                Event::Idle => {
+                    drains = false;
+                    http1.as_mut().graceful_shutdown();
+                }
+                Event::Overdue => {
+                    tracing::debug!(peer = %connection.peer, "an answer was not read within its deadline");
+                    return connection.session.close("a response was not read within its deadline");
+                }
+                Event::Unread(limit) => {
+                    connection.report_unread(limit);
+                    return connection.session.close("a response was not read (`GrpcServer::max_unread_bytes`)");
+                }
+            },
             () = &mut demoted => shutdown.begin(),
             Some(()) = OptionFuture::from(cut.as_mut()) => return,
             step = shutdown.next() => match step {
@@ -124,94 +148,87 @@ async fn serve_calls(
                 Step::Abort => connection.abort(),
                 Step::Close => return,
             },
-            // HTTP/1.1 has no GOAWAY, and a request may already be on its way while the connection is idle. Therefore the server answers
-            // one more request with `connection: close`. It closes the connection without a response only if no request arrives.
-            () = idle_for(NEXT_CALL_TIMEOUT, &mut idle), if drains => {
-                drains = false;
-                http1.as_mut().graceful_shutdown();
-            }
-            // A response enforces its own deadline, but it is not polled while the client does not read.
-            () = overdue(&mut active) => {
-                tracing::debug!(peer = %connection.peer, "an answer was not read within its deadline");
-                return connection.session.close("a response was not read within its deadline");
-            }
-            limit = unread(&mut calls) => {
-                connection.report_unread(limit);
-                return connection.session.close("a response was not read (`GrpcServer::max_unread_bytes`)");
-            }
         }
     }
 }
 
-/// Activity of a connection, which has at most one call at a time.
-#[derive(Clone, Copy, Debug, Default)]
+enum Event {
+    Ended(hyper::Result<()>),
+    /// No request has arrived during a drain.
+    Idle,
+    /// A response has exceeded its deadline, and the client does not read it.
+    Overdue,
+    /// The server has no memory left within this limit for a response that the client does not read.
+    Unread(usize),
+}
+
+/// The latest call of a connection, which has at most one call at a time.
+#[derive(Clone, Default)]
+struct Latest {
+    number: u64,
+    call: Weak<InFlight>,
+    activity: Activity,
+}
+
+impl Latest {
+    fn begin(&mut self, call: &Arc<InFlight>) {
+        *self = Self {
+            number: self.number + 1,
+            call: Arc::downgrade(call),
+            activity: Activity::Answering(None),
+        };
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
 enum Activity {
     #[default]
     Idle,
-    /// A call is in flight. Its response may have a deadline.
+    /// The call is in flight. Its response may have a deadline.
     Answering(Option<Instant>),
 }
 
-/// Waits until no call has been in flight for the given time.
-///
-/// # Cancel safety
-/// Dropping the future restarts the measurement.
-async fn idle_for(time: Duration, activity: &mut watch::Receiver<Activity>) {
-    loop {
-        let is_idle = |activity: &Activity| matches!(activity, Activity::Idle);
-        if activity.wait_for(is_idle).await.is_err() {
-            return pending().await;
-        }
-        if timeout(time, activity.changed()).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Waits until a response has exceeded its deadline and was not read by the client.
-///
-/// # Cancel safety
-/// The future can be dropped and created again.
-async fn overdue(activity: &mut watch::Receiver<Activity>) {
-    let late = async |now| match now {
-        Activity::Answering(Some(until)) => sleep_until(until + LINGER).await,
-        Activity::Answering(None) | Activity::Idle => pending().await,
-    };
-    with_latest(activity, late).await;
-}
-
-/// Waits until the server has no memory left for a response that the client does not read. Returns the limit.
-///
-/// # Cancel safety
-/// The future can be dropped and created again.
-async fn unread(calls: &mut watch::Receiver<Weak<InFlight>>) -> usize {
-    with_latest(calls, unread_over_limit).await
-}
-
-/// Runs `wait` with the current value, and starts it again whenever the value changes.
-async fn with_latest<T: Clone, F: Future>(
-    values: &mut watch::Receiver<T>,
-    wait: impl Fn(T) -> F,
-) -> F::Output {
-    loop {
-        let value = values.borrow_and_update().clone();
-        select! {
-            output = wait(value) => return output,
-            changed = values.changed() => if changed.is_err() {
-                return pending().await;
+impl Activity {
+    /// Waits until this activity has lasted too long.
+    async fn timed_out(self, drains: bool) -> Event {
+        match self {
+            // HTTP/1.1 has no GOAWAY, and a request may already be on its way while the connection is idle. Therefore the server answers
+            // one more request with `connection: close`. It closes the connection without a response only if no request arrives.
+            Self::Idle if drains => sleep(NEXT_CALL_TIMEOUT).map(|()| Event::Idle).await,
+            // A response enforces its own deadline, but it is not polled while the client does not read.
+            Self::Answering(Some(until)) => {
+                sleep_until(until + LINGER).map(|()| Event::Overdue).await
             }
+            _ => pending().await,
         }
     }
+}
+
+/// Runs `wait`, and begins again whenever a poll finds another `key`.
+async fn following<K: PartialEq, F: Future>(
+    latest: &Mutex<Latest>,
+    key: impl Fn(&Latest) -> K,
+    wait: impl Fn(Latest) -> F,
+) -> F::Output {
+    let (mut known, mut waiting) = (None, pin!(OptionFuture::from(None)));
+    poll_fn(|cx| {
+        let now = lock(latest).clone();
+        if known.replace(key(&now)) != known {
+            waiting.set(Some(wait(now)).into());
+        }
+        let output = waiting.as_mut().poll(cx);
+        output.map(|output| output.expect("the first poll has set the future"))
+    })
+    .await
 }
 
 async fn answer(
     connection: &ConnectionContext,
-    activity: watch::Sender<Activity>,
+    latest: Arc<Mutex<Latest>>,
     call: Arc<InFlight>,
     mut admitted: Admitted,
     request: http::Request<Incoming>,
 ) -> http::Response<Answer> {
-    activity.send_replace(Activity::Answering(None));
     if connection.is_aborted() {
         admitted.refusal = Some(connection.abort_status().with_not_accepted());
     }
@@ -238,7 +255,7 @@ async fn answer(
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response.map(|mut body| {
-        activity.send_replace(Activity::Answering(body.deadline()));
+        lock(&latest).activity = Activity::Answering(body.deadline());
         let abort = Arc::clone(&connection.abort);
         // The connection may have been aborted before the response began.
         if connection.is_aborted() {
@@ -247,7 +264,7 @@ async fn answer(
         Answer {
             body: Recorded::new(body, call),
             abort: Some(Box::pin(async move { *abort.wait().await })),
-            activity,
+            latest,
         }
     })
 }
@@ -257,7 +274,7 @@ struct Answer {
     body: Recorded,
     /// `None` after the call was aborted.
     abort: Option<BoxFuture<'static, ()>>,
-    activity: watch::Sender<Activity>,
+    latest: Arc<Mutex<Latest>>,
 }
 
 impl HttpBody for Answer {
@@ -288,6 +305,6 @@ impl HttpBody for Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        self.activity.send_replace(Activity::Idle);
+        lock(&self.latest).activity = Activity::Idle;
     }
 }
