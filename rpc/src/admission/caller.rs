@@ -49,6 +49,7 @@ pub(crate) enum Rank {
 /// A call for which the limits have room.
 pub(crate) struct CheckedCall {
     pub(crate) rank: Rank,
+    /// Whether the call may use the reserves.
     pub(crate) is_critical: bool,
     pub(crate) memory: CallMemory,
 }

@@ -42,11 +42,7 @@ fn panicked(path: &str, name: &str, payload: Box<dyn Any + Send>) -> Status {
 }
 
 fn panic_message(payload: &(dyn Any + Send)) -> &str {
-    if let Some(message) = payload.downcast_ref::<&str>() {
-        message
-    } else if let Some(message) = payload.downcast_ref::<String>() {
-        message
-    } else {
-        "(no message)"
-    }
+    let owned = payload.downcast_ref::<String>().map(String::as_str);
+    let literal = payload.downcast_ref::<&str>().copied();
+    literal.or(owned).unwrap_or("(no message)")
 }

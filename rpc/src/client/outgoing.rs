@@ -107,12 +107,9 @@ impl Progress {
         if let Some(status) = state.failure.take() {
             return Poll::Ready(status);
         }
-        if !state
-            .waker
-            .as_ref()
-            .is_some_and(|waker| waker.will_wake(cx.waker()))
-        {
-            state.waker = Some(cx.waker().clone());
+        match &mut state.waker {
+            Some(waker) => waker.clone_from(cx.waker()),
+            None => state.waker = Some(cx.waker().clone()),
         }
         Poll::Pending
     }

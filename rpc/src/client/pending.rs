@@ -7,7 +7,7 @@ use std::{
     task::{Context as TaskContext, Poll, ready},
 };
 
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{options::ResponseMetadata, outgoing::Progress};
 use crate::{
@@ -22,11 +22,8 @@ pub(super) enum PendingCall {
     /// The reader of the response stream polls the call.
     Inline(BoxFuture<'static, Result<Response>>),
     /// A task polls the call, so that the call makes progress even if the caller does not poll the response stream.
-    Spawned(Task),
+    Spawned(AbortOnDropHandle<Result<Response>>),
 }
-
-/// Aborts the task when dropped.
-pub(super) struct Task(JoinHandle<Result<Response>>);
 
 impl PendingCall {
     /// Starts the call when it is first polled. The initial metadata of the response is written to `capture`.
@@ -69,7 +66,9 @@ impl PendingCall {
     /// Moves the call to a task if the current thread belongs to a tokio runtime.
     pub(super) fn detach(self) -> Self {
         match (self, Handle::try_current()) {
-            (Self::Inline(call), Ok(runtime)) => Self::Spawned(Task(runtime.spawn(call))),
+            (Self::Inline(call), Ok(runtime)) => {
+                Self::Spawned(AbortOnDropHandle::new(runtime.spawn(call)))
+            }
             (this, _) => this,
         }
     }
@@ -77,7 +76,7 @@ impl PendingCall {
     pub(super) fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<Response>> {
         match self {
             Self::Inline(call) => call.as_mut().poll(cx),
-            Self::Spawned(Task(task)) => Poll::Ready(match ready!(Pin::new(task).poll(cx)) {
+            Self::Spawned(task) => Poll::Ready(match ready!(Pin::new(task).poll(cx)) {
                 Ok(result) => result,
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => resume_unwind(panic),
@@ -87,11 +86,5 @@ impl PendingCall {
                 },
             }),
         }
-    }
-}
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }

@@ -97,7 +97,7 @@ impl<C: Dispatch> Client<C> {
         let call = async {
             let mut call = self.begin(method)?;
             let (response, codec) = self.dispatch_one(&mut call, request).await?;
-            Ok(read_stream(call, codec, Answer::Ready(response), None))
+            Ok(read_stream(call, codec, None, response.body, None))
         };
         call.await
             .map_err(|status| received::<R, E>(method, status))
@@ -169,11 +169,11 @@ impl<C: Dispatch> Client<C> {
             }
             let mut pending = PendingCall::new(self.channel.clone(), request, capture);
             let answered = call.expiry.run(pin!(pending.answer(&progress))).await;
-            let answer = match call.captured_error(answered)? {
-                Some(response) => Answer::Ready(response),
-                None => Answer::Pending(pending.detach()),
+            let (pending, body) = match call.captured_error(answered)? {
+                Some(response) => (None, response.body),
+                None => (Some(pending.detach()), Body::empty()),
             };
-            Ok(read_stream(call, codec, answer, Some(progress)))
+            Ok(read_stream(call, codec, pending, body, Some(progress)))
         };
         call.await
             .map_err(|status| received::<R, E>(method, status))
@@ -374,34 +374,22 @@ impl<C: Dispatch> Client<C> {
             // A call with a response was accepted.
             call.captured_error(result.map_err(Status::with_accepted))?
         } else {
-            match body.next().await {
-                Some(message) => message?,
-                None => return Err(wrong_number(path, "none")),
-            }
+            body.take_one().ok_or_else(|| wrong_number(path, "none"))?
         };
         call.decode(codec, message, body)
     }
 }
 
-/// The response of a call with a response stream.
-enum Answer {
-    Ready(Response),
-    /// The server has not answered yet.
-    Pending(PendingCall),
-}
-
+/// Returns the stream of responses. While `pending` waits for the answer of the server, `body` is empty.
 fn read_stream<R: Send + 'static, E2: CallError>(
     call: Outgoing<'_>,
     codec: Codec,
-    answer: Answer,
+    pending: Option<PendingCall>,
+    body: Body,
     progress: Option<Arc<Progress>>,
 ) -> Streaming<R, E2> {
     let (capture, sizes) = (call.capture(), call.response_sizes());
     let Outgoing { method, expiry, .. } = call;
-    let (pending, body) = match answer {
-        Answer::Ready(response) => (None, response.body),
-        Answer::Pending(pending) => (Some(pending), Body::empty()),
-    };
     let body = if expiry.is_never() && progress.is_none() && capture.is_none() {
         body
     } else {

@@ -6,7 +6,7 @@ use std::{
     collections::HashMap,
     fmt,
     future::poll_fn,
-    mem,
+    mem::{self, DropGuard},
     pin::pin,
     sync::{
         Arc, Mutex, MutexGuard,
@@ -320,12 +320,8 @@ impl Budget {
 
     /// Returns how many bytes of a large message may be written before other tasks run.
     pub(super) fn turn_bytes(&self) -> usize {
-        let Inner {
-            lanes_are_used,
-            short_turns,
-            ..
-        } = &*self.0;
-        if lanes_are_used.swap(false, Ordering::Relaxed) {
+        let short_turns = &self.0.short_turns;
+        if self.0.lanes_are_used.swap(false, Ordering::Relaxed) {
             short_turns.store(SHORT_TURNS, Ordering::Relaxed);
         }
         let one_less = |turns: usize| turns.checked_sub(1);
@@ -410,29 +406,18 @@ impl Peaks {
     }
 
     /// Adds an open connection. When the guard is dropped, the connection is removed and its peak is kept.
-    pub(super) fn watch(&self, budget: &Budget) -> Watched<'_> {
-        self.open()
-            .insert(Arc::as_ptr(&budget.0).addr(), budget.clone());
-        Watched(self, budget.clone())
+    pub(super) fn watch(&self, budget: &Budget) -> impl Drop + use<'_> {
+        let address = Arc::as_ptr(&budget.0).addr();
+        self.open().insert(address, budget.clone());
+        DropGuard::new(budget.clone(), move |budget| {
+            let mut open = self.open();
+            open.remove(&address);
+            self.ended.fetch_max(budget.peak_bytes(), Ordering::Relaxed);
+        })
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<usize, Budget>> {
         lock(&self.open)
-    }
-}
-
-/// Guard of an open connection whose budget is in [`Peaks`].
-#[derive(Debug)]
-pub(super) struct Watched<'a>(&'a Peaks, Budget);
-
-impl Drop for Watched<'_> {
-    fn drop(&mut self) {
-        let Self(peaks, budget) = self;
-        let mut open = peaks.open();
-        open.remove(&Arc::as_ptr(&budget.0).addr());
-        peaks
-            .ended
-            .fetch_max(budget.peak_bytes(), Ordering::Relaxed);
     }
 }
 

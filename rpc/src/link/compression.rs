@@ -194,10 +194,7 @@ impl Messages {
         let message = match packed.split_first() {
             Some((0, _)) => packed.slice(1..),
             Some((1, rest)) => {
-                let reserve = |bytes| match &mut intake {
-                    Some(intake) => intake.reserve(bytes),
-                    None => Ok(()),
-                };
+                let reserve = |bytes| intake.as_mut().map_or(Ok(()), |it| it.reserve(bytes));
                 let limit_bytes = encoded_limit_bytes(self.max_received_bytes);
                 let message = encoding
                     .decompress(rest, limit_bytes, path, reserve)?

@@ -33,19 +33,19 @@ pub(super) fn put_client_hello(
         draining,
         ..Hello::default()
     };
-    put_frame(out, FrameType::Ping, None, false, HELLO_ID, |out| {
+    put_frame(out, FrameType::Ping, None, HELLO_ID, |out| {
         hello.encode(out);
     });
 }
 
 /// Appends a Ping without content.
 pub(super) fn put_ping(out: &mut BytesMut, id: RequestId) {
-    put_frame(out, FrameType::Ping, None, false, id, |_| {});
+    put_frame(out, FrameType::Ping, None, id, |_| {});
 }
 
 /// Appends a Pong, with the server's hello if `hello` is given.
 pub(super) fn put_pong(out: &mut BytesMut, id: RequestId, hello: Option<&Hello>) {
-    put_frame(out, FrameType::Pong, None, false, id, |out| {
+    put_frame(out, FrameType::Pong, None, id, |out| {
         if let Some(hello) = hello {
             hello.encode(out);
         }

@@ -3,13 +3,14 @@
 use std::convert::Infallible;
 
 use bytes::{Bytes, BytesMut};
+use postcard::ser_flavors::Size;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::postcard::Reader;
 use crate::{
     codec::Codec,
     proto::{
-        DecodeError, Fields, Input, MemoryLimit, Output, Schema, Value, field::Present, reason,
+        DecodeError, Fields, Input, Output, Schema, Value, field::Present, limit_memory, reason,
         refused, via::Sent,
     },
     size_limits::SizeLimits,
@@ -67,7 +68,7 @@ pub trait Message: Sized + Send + 'static {
     /// # Errors
     /// Returns the errors of [`decode`](Self::decode).
     fn decode_within(codec: Codec, bytes: Bytes, limits: SizeLimits) -> Result<Self> {
-        let _limit = limits.decoded_bytes().map(MemoryLimit::set);
+        let _limit = limits.decoded_bytes().map(limit_memory);
         Self::decode(codec, bytes)
     }
 
@@ -132,7 +133,7 @@ pub(super) fn check_refused() -> Result<()> {
 pub(super) fn other_bytes<T: Fields + Value>(value: &T, codec: Codec) -> Option<usize> {
     let bytes = match codec {
         Codec::Protobuf => {
-            postcard::serialize_with_flavor(&Sent::<Present, _>::new(value), Count(0)).ok()
+            postcard::serialize_with_flavor(&Sent::<Present, _>::new(value), Size::default()).ok()
         }
         Codec::Postcard => {
             let mut out = BytesMut::new();
@@ -212,30 +213,5 @@ impl postcard::ser_flavors::Flavor for Append<'_> {
 
     fn finalize(self) -> Result<(), Infallible> {
         Ok(())
-    }
-}
-
-/// Counts the output of postcard.
-struct Count(usize);
-
-impl postcard::ser_flavors::Flavor for Count {
-    type Output = usize;
-    type PushError = Infallible;
-    type FinalizeError = Infallible;
-
-    #[inline]
-    fn try_push(&mut self, _: u8) -> Result<(), Infallible> {
-        self.0 += 1;
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
-        self.0 += bytes.len();
-        Ok(())
-    }
-
-    fn finalize(self) -> Result<usize, Infallible> {
-        Ok(self.0)
     }
 }

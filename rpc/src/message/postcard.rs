@@ -4,6 +4,8 @@
 //! deep overflows the stack, and five bytes decode to four billion units. The deserializer in this module reads the same format and
 //! enforces limits. Messages are encoded with the postcard crate.
 
+use std::ops::{BitOrAssign, Shl};
+
 use bytes::Bytes;
 use serde::de::{
     self, DeserializeSeed, EnumAccess, IntoDeserializer, MapAccess, SeqAccess, VariantAccess,
@@ -51,26 +53,25 @@ impl<'de> Reader<'de> {
 
     #[inline]
     fn byte(&mut self) -> Result<u8> {
-        let (byte, rest) = self.rest.split_first().ok_or_else(truncated)?;
-        self.rest = rest;
-        Ok(*byte)
+        self.rest.split_off_first().copied().ok_or_else(truncated)
     }
 
     #[inline]
     fn take(&mut self, len: usize) -> Result<&'de [u8]> {
-        let (value, rest) = self.rest.split_at_checked(len).ok_or_else(truncated)?;
-        self.rest = rest;
-        Ok(value)
+        self.rest.split_off(..len).ok_or_else(truncated)
     }
 
     /// Reads a varint with at most `BITS` bits.
     #[inline]
-    fn varint<const BITS: u32>(&mut self) -> Result<u128> {
-        let mut value = 0;
+    fn varint<N, const BITS: u32>(&mut self) -> Result<N>
+    where
+        N: From<u8> + Shl<u32, Output = N> + BitOrAssign,
+    {
+        let mut value = N::from(0);
         let mut shift = 0;
         while shift < BITS {
             let byte = self.byte()?;
-            value |= u128::from(byte & 0x7F) << shift;
+            value |= N::from(byte & 0x7F) << shift;
             if byte & 0x80 == 0 {
                 if BITS - shift < 7 && u32::from(byte) >> (BITS - shift) != 0 {
                     break;
@@ -91,20 +92,7 @@ impl<'de> Reader<'de> {
             self.rest = rest;
             return Ok(u64::from(byte));
         }
-        let mut value = 0;
-        let mut shift = 0;
-        while shift < BITS {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7F) << shift;
-            if byte & 0x80 == 0 {
-                if BITS - shift < 7 && u32::from(byte) >> (BITS - shift) != 0 {
-                    break;
-                }
-                return Ok(value);
-            }
-            shift += 7;
-        }
-        Err(DecodeError::malformed("a number is too long"))
+        self.varint::<u64, BITS>()
     }
 
     #[inline]
@@ -216,9 +204,9 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         deserialize_u16 visit_u16(reader) reader.small::<16>()? as u16;
         deserialize_u32 visit_u32(reader) reader.small::<32>()? as u32;
         deserialize_u64 visit_u64(reader) reader.small::<64>()?;
-        deserialize_u128 visit_u128(reader) reader.varint::<128>()?;
+        deserialize_u128 visit_u128(reader) reader.varint::<u128, 128>()?;
         deserialize_i128 visit_i128(reader) {
-            let value = reader.varint::<128>()?;
+            let value = reader.varint::<u128, 128>()?;
             ((value >> 1) as i128) ^ -((value & 1) as i128)
         };
         deserialize_f32 visit_f32(reader) {
@@ -363,13 +351,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         Err(DecodeError::malformed(NOT_SELF_DESCRIBING))
     }
 
-    fn deserialize_identifier<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        Err(DecodeError::malformed(NOT_SELF_DESCRIBING))
-    }
-
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        Err(DecodeError::malformed(NOT_SELF_DESCRIBING))
-    }
+    serde::forward_to_deserialize_any! { identifier ignored_any }
 }
 
 /// Fields of a struct.

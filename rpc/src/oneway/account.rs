@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
+    mem::DropGuard,
     sync::{Arc, Mutex, MutexGuard},
     task::{Poll, Waker},
 };
@@ -110,7 +111,11 @@ impl Account {
             account.flushes_begun += 1;
             (account.next, account.flushes_begun)
         };
-        let _waiting = WaitingFlush(destination, key);
+        // Removes a flush that is cancelled.
+        let _waiting = DropGuard::new((), |()| {
+            let waker = Self::of(destination).flushes.remove(&key);
+            drop(waker);
+        });
         poll_fn(|cx| {
             let mut account = Self::of(destination);
             if key.0 <= account.oldest() {
@@ -137,16 +142,6 @@ impl Destination {
 
     pub(crate) fn oneway_calls_in_flight(&self) -> usize {
         Account::of(self).in_flight.len()
-    }
-}
-
-/// Removes a flush that is cancelled.
-struct WaitingFlush<'a>(&'a Destination, (u64, u64));
-
-impl Drop for WaitingFlush<'_> {
-    fn drop(&mut self) {
-        let waker = Account::of(self.0).flushes.remove(&self.1);
-        drop(waker);
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::{
     future::pending,
+    mem::DropGuard,
     sync::{
         Arc, Mutex, Once,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -146,21 +147,13 @@ impl Drop for MainThread {
 
 /// Sets [`RUNTIME_RUNS`] until the current runtime ends. A runtime that is ending drops the new task at once.
 fn notice_runtime() {
-    struct Runs;
-
-    impl Drop for Runs {
-        fn drop(&mut self) {
-            RUNTIME_RUNS.store(false, SeqCst);
-        }
-    }
-
     if !RUNTIME_RUNS.load(SeqCst)
         && is_checked()
         && !platform::has_shared_runtime()
         && let Ok(runtime) = Handle::try_current()
         && !RUNTIME_RUNS.swap(true, SeqCst)
     {
-        let runs = Runs;
+        let runs = DropGuard::new((), |()| RUNTIME_RUNS.store(false, SeqCst));
         runtime.spawn(async move {
             let _runs = runs;
             pending::<()>().await;

@@ -163,7 +163,7 @@ impl<C: Connect> Entry<C> {
             Next::Call(connection) => Answer::Call(self.lease(state.slot.attempt(), connection)),
             Next::Dial(attempt) => Answer::Dial(attempt),
             Next::Wait => Answer::Wait,
-            Next::Refuse { reason } => Answer::Refuse(self.unreachable(&reason)),
+            Next::Refuse(reason) => Answer::Refuse(self.unreachable(&reason)),
         }
     }
 

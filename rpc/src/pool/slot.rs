@@ -78,11 +78,8 @@ pub(super) enum Next<K> {
     Dial(u64),
     /// Wait for the attempt that is under way.
     Wait,
-    /// Fail the call.
-    Refuse {
-        /// Reason why there is no connection.
-        reason: Status,
-    },
+    /// Fail the call with the reason why there is no connection.
+    Refuse(Status),
 }
 
 impl<K: Clone> Slot<K> {
@@ -109,9 +106,9 @@ impl<K: Clone> Slot<K> {
             State::Open { .. } | State::Dialling { .. } => {
                 self.try_acquire().map_or(Next::Wait, Next::Call)
             }
-            State::BackingOff { until, reason } if has_waited || now < *until => Next::Refuse {
-                reason: reason.clone(),
-            },
+            State::BackingOff { until, reason } if has_waited || now < *until => {
+                Next::Refuse(reason.clone())
+            }
             State::Idle | State::BackingOff { .. } => {
                 self.attempts += 1;
                 self.state = State::Dialling { since: now };
@@ -371,7 +368,7 @@ mod tests {
                     Next::Call(connection) => format!("call {connection}"),
                     Next::Dial(attempt) => format!("dial {attempt}"),
                     Next::Wait => "wait".to_owned(),
-                    Next::Refuse { .. } => match slot.state {
+                    Next::Refuse(_) => match slot.state {
                         State::BackingOff { until, .. } => {
                             format!("refuse until {}", since_start(until))
                         }

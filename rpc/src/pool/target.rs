@@ -492,17 +492,13 @@ impl<C: Connect> Target<C> {
     }
 
     fn dial(&self, entry: &Arc<Entry<C>>, attempt: u64, has_waiter: HasWaiter) -> Result<()> {
-        match (self.admit)(has_waiter) {
-            Ok(()) => {
-                entry.dial(attempt, self.restart_time);
-                Ok(())
-            }
-            Err(status) => {
-                // The refusal is recorded, so that calls that wait for another address do not request this connection again immediately.
-                entry.dialled(attempt, Err(status.clone()), None);
-                Err(status)
-            }
+        if let Err(status) = (self.admit)(has_waiter) {
+            // The refusal is recorded, so that calls that wait for another address do not request this connection again immediately.
+            entry.dialled(attempt, Err(status.clone()), None);
+            return Err(status);
         }
+        entry.dial(attempt, self.restart_time);
+        Ok(())
     }
 
     /// Returns the known addresses of a name and whether a lookup is running. Starts a lookup if it is due. Calls to working addresses do

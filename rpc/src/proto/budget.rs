@@ -7,7 +7,7 @@
 //! All memory is charged before it is allocated. The charge includes the spare capacity of a collection. For a list that grows, it also
 //! includes the old allocation, which exists until the values have moved to the new one.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, mem::DropGuard, time::Duration};
 
 use super::DecodeError;
 
@@ -332,24 +332,9 @@ pub(crate) fn limit_multiple() -> u32 {
 }
 
 /// Applies a limit to the messages that this thread decodes, until the value is dropped.
-pub(crate) struct MemoryLimit {
-    outer: Option<usize>,
-}
-
-impl MemoryLimit {
-    #[inline]
-    pub(crate) fn set(bytes: usize) -> Self {
-        Self {
-            outer: LIMIT.replace(Some(bytes)),
-        }
-    }
-}
-
-impl Drop for MemoryLimit {
-    #[inline]
-    fn drop(&mut self) {
-        LIMIT.set(self.outer);
-    }
+#[inline]
+pub(crate) fn limit_memory(bytes: usize) -> impl Drop {
+    DropGuard::new(LIMIT.replace(Some(bytes)), |outer| LIMIT.set(outer))
 }
 
 /// Charges further bytes to the sender of a message before they are allocated, or returns the reason why there is no room.
@@ -413,7 +398,7 @@ mod tests {
             (Some(20 << 20), 10 << 20, 20 << 20),
             (Some(1 << 30), 10, 1 << 30),
         ] {
-            let _limit = setting.map(MemoryLimit::set);
+            let _limit = setting.map(limit_memory);
             let mut budget = Budget::for_message(len);
             budget.charge(limit - 1).unwrap();
             budget.charge(1).unwrap();
@@ -433,7 +418,7 @@ mod tests {
 
     #[test]
     fn no_setting_lowers_the_limit_of_stored_values() {
-        let _limit = MemoryLimit::set(1 << 20);
+        let _limit = limit_memory(1 << 20);
         Budget::for_stored(10, true).charge(384 << 20).unwrap();
         Budget::for_stored(100 << 20, false)
             .charge(900 << 20)

@@ -9,34 +9,20 @@ use std::{
 };
 
 use serde::{
-    Deserialize, Deserializer,
+    Deserializer,
     de::{MapAccess, SeqAccess, Visitor},
 };
 
 use super::{
-    DecodeError, Input, table_bytes, tree_bytes,
+    DecodeError, Input, Value,
+    field::Present,
+    table_bytes, tree_bytes,
     via::{Sent, Via},
 };
 
 /// Name with which a `BTreeMap` requests its entries from a deserializer. The deserializer of this crate then charges for the nodes of the
 /// map, which are larger than the table of a `HashMap`. Other deserializers see a newtype that contains a map.
 pub(crate) const SORTED: &str = "blixard::BTreeMap";
-
-/// Value in a collection, in the form that serde reads.
-pub(super) trait Part<'de>: Deserialize<'de> {
-    type Value;
-
-    fn into_value(self) -> Self::Value;
-}
-
-impl<V: Via<T>, T> Part<'_> for Sent<V, T> {
-    type Value = T;
-
-    #[inline]
-    fn into_value(self) -> T {
-        self.0
-    }
-}
 
 /// A map type of the standard library.
 pub(super) trait Map<K, V>: Default {
@@ -46,7 +32,7 @@ pub(super) trait Map<K, V>: Default {
     fn make_room(&mut self, input: &mut Input<'_>) -> Result<(), DecodeError>;
 
     /// Reserves room that was already charged.
-    fn reserve(&mut self, more: usize);
+    fn reserve(&mut self, _more: usize) {}
 
     /// Returns whether the key is new.
     fn put(&mut self, key: K, value: V) -> bool;
@@ -87,8 +73,6 @@ impl<K: Ord, V> Map<K, V> for BTreeMap<K, V> {
         input.budget().charge(wanted - taken)
     }
 
-    fn reserve(&mut self, _: usize) {}
-
     fn put(&mut self, key: K, value: V) -> bool {
         self.insert(key, value).is_none()
     }
@@ -125,8 +109,6 @@ impl<K: Ord> Map<K, ()> for BTreeSet<K> {
         input.budget().charge(more)
     }
 
-    fn reserve(&mut self, _: usize) {}
-
     fn put(&mut self, key: K, (): ()) -> bool {
         self.insert(key)
     }
@@ -138,27 +120,21 @@ pub(super) fn is_own<E>() -> bool {
 }
 
 /// Deserializes a list.
-pub(super) fn deserialize_list<'de, P: Part<'de>, D: Deserializer<'de>>(
+pub(super) fn deserialize_list<'de, V: Via<T>, T, D: Deserializer<'de>>(
     deserializer: D,
-) -> Result<Vec<P::Value>, D::Error> {
-    deserializer.deserialize_seq(ListVisitor::<P>(PhantomData))
+) -> Result<Vec<T>, D::Error> {
+    deserializer.deserialize_seq(ListVisitor::<V, T>(PhantomData))
 }
 
 /// Decides whether a key may occur again.
 type OnRepeat = fn() -> Result<(), DecodeError>;
 
 /// Deserializes a map.
-pub(super) fn deserialize_map<'de, M, K, V, D>(
+pub(super) fn deserialize_map<'de, M: Map<K, T>, K: Value, V: Via<T>, T, D: Deserializer<'de>>(
     deserializer: D,
     on_repeat: OnRepeat,
-) -> Result<M, D::Error>
-where
-    M: Map<K::Value, V::Value>,
-    K: Part<'de>,
-    V: Part<'de>,
-    D: Deserializer<'de>,
-{
-    let visitor = MapVisitor::<M, K, V>(on_repeat, PhantomData);
+) -> Result<M, D::Error> {
+    let visitor = MapVisitor::<M, K, V, T>(on_repeat, PhantomData);
     if M::IS_SORTED && !deserializer.is_human_readable() {
         deserializer.deserialize_newtype_struct(SORTED, visitor)
     } else {
@@ -166,10 +142,10 @@ where
     }
 }
 
-struct ListVisitor<P>(PhantomData<P>);
+struct ListVisitor<V, T>(PhantomData<(V, T)>);
 
-impl<'de, P: Part<'de>> Visitor<'de> for ListVisitor<P> {
-    type Value = Vec<P::Value>;
+impl<'de, V: Via<T>, T> Visitor<'de> for ListVisitor<V, T> {
+    type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a sequence")
@@ -178,27 +154,22 @@ impl<'de, P: Part<'de>> Visitor<'de> for ListVisitor<P> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Self::Value, A::Error> {
         // The deserializer of this crate charges for all elements after it has read the first one. Memory is therefore reserved after the
         // first element.
-        let Some(first) = access.next_element::<P>()? else {
+        let Some(first) = access.next_element::<Sent<V, T>>()? else {
             return Ok(Vec::new());
         };
-        let more = room::<P, A::Error>(access.size_hint());
+        let more = room::<T, A::Error>(access.size_hint());
         let mut values = Vec::with_capacity(1 + more);
-        values.push(first.into_value());
-        while let Some(value) = access.next_element::<P>()? {
-            values.push(value.into_value());
+        values.push(first.0);
+        while let Some(value) = access.next_element::<Sent<V, T>>()? {
+            values.push(value.0);
         }
         Ok(values)
     }
 }
 
-struct MapVisitor<M, K, V>(OnRepeat, PhantomData<(M, K, V)>);
+struct MapVisitor<M, K, V, T>(OnRepeat, PhantomData<(M, K, V, T)>);
 
-impl<'de, M, K, V> Visitor<'de> for MapVisitor<M, K, V>
-where
-    M: Map<K::Value, V::Value>,
-    K: Part<'de>,
-    V: Part<'de>,
-{
+impl<'de, M: Map<K, T>, K: Value, V: Via<T>, T> Visitor<'de> for MapVisitor<M, K, V, T> {
     type Value = M;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -211,11 +182,11 @@ where
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<M, A::Error> {
         let mut map = M::default();
-        while let Some((key, value)) = access.next_entry::<K, V>()? {
+        while let Some((key, value)) = access.next_entry::<Sent<Present, K>, Sent<V, T>>()? {
             if let Some(more) = access.size_hint() {
-                map.reserve(1 + room::<(K, V), A::Error>(Some(more)));
+                map.reserve(1 + room::<(K, T), A::Error>(Some(more)));
             }
-            if !map.put(key.into_value(), value.into_value()) {
+            if !map.put(key.0, value.0) {
                 self.0().map_err(serde::de::Error::custom)?;
             }
         }

@@ -184,6 +184,6 @@ impl<T, C: Convert<T>> Via<Vec<T>> for Many<C> {
 
     /// Converts the values while they are read, because the deserializer charges for the size of the elements.
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<T>, D::Error> {
-        deserialize_list::<Sent<One<C>, T>, _>(input)
+        deserialize_list::<One<C>, T, _>(input)
     }
 }

@@ -33,7 +33,7 @@ pub(crate) mod via;
 #[cfg(feature = "transcode")]
 pub(crate) use budget::memory_limit_bytes;
 pub(crate) use budget::{Budget, MAX_DEPTH};
-pub(crate) use budget::{MemoryLimit, set_reserve, table_bytes, take_excess, tree_bytes};
+pub(crate) use budget::{limit_memory, set_reserve, table_bytes, take_excess, tree_bytes};
 pub(crate) use collection::SORTED;
 pub use decode::Input;
 pub(crate) use decode::utf8;

@@ -216,7 +216,7 @@ impl<M: Message + Default + Debug + 'static> Via<Vec<M>> for Many {
     }
 
     fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<M>, D::Error> {
-        deserialize_list::<Sent<One, M>, _>(input)
+        deserialize_list::<One, M, _>(input)
     }
 }
 

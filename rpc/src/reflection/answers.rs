@@ -38,35 +38,21 @@ const MAX_ECHO_BYTES: usize = 128;
 
 /// Implements both versions of the service.
 #[derive(Clone, Debug)]
-pub(super) struct Answers(Arc<State>);
+pub(super) struct Answers(pub(super) Arc<State>);
 
 #[derive(Debug)]
-struct State {
-    services: Vec<&'static str>,
-    files: Files,
-    undescribed: Undescribed,
+pub(super) struct State {
+    pub(super) services: Vec<&'static str>,
+    pub(super) files: Files,
+    pub(super) undescribed: Undescribed,
     /// The path and the service of tonic's reflection, for `v1` and `v1alpha`.
-    of_tonic: [Option<(&'static str, Channel)>; 2],
+    pub(super) of_tonic: [Option<(&'static str, Channel)>; 2],
 }
 
 /// Services that cannot be described, with the reasons.
 pub(super) type Undescribed = Vec<(&'static ServiceDescriptor, SchemaError)>;
 
 impl Answers {
-    pub(super) fn new(
-        services: Vec<&'static str>,
-        files: Files,
-        undescribed: Undescribed,
-        of_tonic: [Option<(&'static str, Channel)>; 2],
-    ) -> Self {
-        Self(Arc::new(State {
-            services,
-            files,
-            undescribed,
-            of_tonic,
-        }))
-    }
-
     fn stream(
         &self,
         cx: &Context,
@@ -132,9 +118,7 @@ impl State {
         match &mut theirs.message_response {
             Some(MessageResponse::Files(_)) => {}
             Some(MessageResponse::Services(ListServiceResponse { service })) => {
-                service.extend(self.services.iter().map(|it| ServiceResponse {
-                    name: (*it).to_owned(),
-                }));
+                service.extend(self.listed());
                 service.sort_by(|a, b| a.name.cmp(&b.name));
                 service.dedup();
             }
@@ -159,7 +143,11 @@ impl State {
         }
         let response = match &question.message_request {
             None => failed(Code::InvalidArgument, "nothing was asked".to_owned()),
-            Some(MessageRequest::ListServices(_)) => self.list(),
+            Some(MessageRequest::ListServices(_)) => {
+                MessageResponse::Services(ListServiceResponse {
+                    service: self.listed().collect(),
+                })
+            }
             Some(MessageRequest::FileByFilename(name)) => {
                 self.file(self.files.named(name), sent, "file", name)
             }
@@ -191,12 +179,9 @@ impl State {
         }
     }
 
-    fn list(&self) -> MessageResponse {
-        let services = self.services.iter().map(|name| ServiceResponse {
+    fn listed(&self) -> impl Iterator<Item = ServiceResponse> {
+        self.services.iter().map(|name| ServiceResponse {
             name: (*name).to_owned(),
-        });
-        MessageResponse::Services(ListServiceResponse {
-            service: services.collect(),
         })
     }
 

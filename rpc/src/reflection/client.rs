@@ -116,12 +116,8 @@ impl ReflectionClient {
                 .server_reflection_info(&Context::background(), questions)
                 .await?
         };
-        match answers
-            .next()
-            .await
-            .ok_or_else(malformed)??
-            .message_response
-        {
+        let answer = answers.next().await.ok_or_else(malformed)??;
+        match answer.message_response {
             Some(MessageResponse::Error(error)) if error.error_code != 0 => Err(Status::new(
                 Code::from_number(error.error_code.cast_unsigned()),
                 error.error_message,

@@ -1,6 +1,6 @@
 //! [`Files`]: an index of file descriptors by file name, symbol and extension.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
@@ -13,7 +13,7 @@ pub(super) struct Files {
     files: Vec<File>,
     names: HashMap<String, usize>,
     symbols: HashMap<String, Symbol>,
-    extensions: HashMap<String, HashMap<i32, usize>>,
+    extensions: HashMap<String, BTreeMap<i32, usize>>,
 }
 
 #[derive(Debug)]
@@ -86,11 +86,7 @@ impl Files {
     pub(super) fn extensions_of(&self, message: &str) -> Option<Vec<i32>> {
         self.symbols.get(message).filter(|it| it.is_message)?;
         let extensions = self.extensions.get(message);
-        let numbers: BTreeSet<i32> = extensions
-            .into_iter()
-            .flat_map(|it| it.keys().copied())
-            .collect();
-        Some(numbers.into_iter().collect())
+        Some(extensions.map_or_default(|it| it.keys().copied().collect()))
     }
 
     /// Returns a file and its imports, each encoded and at most once, in breadth-first order. Imports that are marked in `sent` are

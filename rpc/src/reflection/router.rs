@@ -1,7 +1,9 @@
 //! Adds reflection to a [`Router`].
 
+use std::sync::Arc;
+
 use super::{
-    answers::{Answers, Undescribed},
+    answers::{Answers, State, Undescribed},
     api::{V1AlphaServer, V1AlphaService, V1Server, V1Service},
     files::Files,
 };
@@ -65,12 +67,12 @@ impl Router {
         let mut names: Vec<_> = self.names().chain(own.map(|it| it.name)).collect();
         names.sort_unstable();
         let [v1, alpha] = of_tonic;
-        let answers = Answers::new(
-            names,
+        let answers = Answers(Arc::new(State {
+            services: names,
             files,
-            undescribed.clone(),
-            [v1.clone().or_else(|| alpha.clone()), alpha.or(v1)],
-        );
+            undescribed: undescribed.clone(),
+            of_tonic: [v1.clone().or_else(|| alpha.clone()), alpha.or(v1)],
+        }));
         let router = self
             .add(V1Server::new(answers.clone()))
             .add(V1AlphaServer::new(answers));

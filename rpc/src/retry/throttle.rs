@@ -71,16 +71,16 @@ impl Throttle {
     pub(crate) fn succeeded(&self) {
         // Nearly always all tokens are available. The load then avoids a write to a shared cache line.
         if self.tokens.load(Relaxed) < self.max {
-            let _ = self.tokens.try_update(Relaxed, Relaxed, |tokens| {
-                Some(tokens.saturating_add(self.success).min(self.max))
+            self.tokens.update(Relaxed, Relaxed, |tokens| {
+                tokens.saturating_add(self.success).min(self.max)
             });
         }
     }
 
     /// Records a failed call.
     pub(crate) fn failed(&self) {
-        let _ = self.tokens.try_update(Relaxed, Relaxed, |tokens| {
-            Some(tokens.saturating_sub(Self::FAILURE))
+        self.tokens.update(Relaxed, Relaxed, |tokens| {
+            tokens.saturating_sub(Self::FAILURE)
         });
     }
 

@@ -17,19 +17,16 @@ impl<D: Dispatch> Dispatch for Checked<D> {
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         let check = request.attempt.executions.watch();
         let method = request.method.descriptor();
-        self.0.dispatch(request).map_err(move |status| {
-            // The error of a layer may have the same name as that of the method.
-            let declared = method
-                .filter(|_| !status.details().is_empty())
-                .and_then(Declared::of);
-            let status = match declared {
-                Some(declared) => declared.without_foreign_detail(status),
-                None => status,
-            };
-            let status = match method {
-                Some(method) => status.in_method(method.path),
-                None => status,
-            };
+        self.0.dispatch(request).map_err(move |mut status| {
+            if let Some(method) = method {
+                // The error of a layer may have the same name as that of the method.
+                if !status.details().is_empty()
+                    && let Some(declared) = Declared::of(method)
+                {
+                    status = declared.without_foreign_detail(status);
+                }
+                status = status.in_method(method.path);
+            }
             check(status.served())
         })
     }

@@ -37,21 +37,17 @@ pub(super) fn next<'a>(
         LENGTH_DELIMITED => {
             let length = take_varint(bytes).ok_or_else(malformed)?;
             let length = usize::try_from(length).map_err(|_| malformed())?;
-            Value::Bytes(take(bytes, length).ok_or_else(malformed)?)
+            Value::Bytes(bytes.split_off(..length).ok_or_else(malformed)?)
         }
-        FIXED64 => take(bytes, 8).map(|_| Value::Other).ok_or_else(malformed)?,
-        FIXED32 => take(bytes, 4).map(|_| Value::Other).ok_or_else(malformed)?,
+        wire @ (FIXED64 | FIXED32) => {
+            let length = if wire == FIXED64 { 8 } else { 4 };
+            bytes.split_off(..length).ok_or_else(malformed)?;
+            Value::Other
+        }
         // The protocol has no groups.
         _ => return Err(malformed()),
     };
     Ok(Some((key >> 3, value)))
-}
-
-/// Removes the first `length` bytes and returns them.
-pub(super) fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (head, tail) = bytes.split_at_checked(length)?;
-    *bytes = tail;
-    Some(head)
 }
 
 pub(super) fn text<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a str, WireError> {

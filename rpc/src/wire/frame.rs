@@ -71,7 +71,7 @@ impl FrameType {
         }
     }
 
-    const fn has_codec(self) -> bool {
+    pub(crate) const fn has_codec(self) -> bool {
         matches!(self, Self::Request | Self::Response | Self::StreamData)
     }
 

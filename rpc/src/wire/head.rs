@@ -485,11 +485,8 @@ fn decode_detail(mut bytes: &[u8]) -> Result<Detail, WireError> {
 /// Subtracts the size of a detail from `room_bytes`, if the detail fits. An empty detail also has a size.
 fn has_room(detail: &Detail, room_bytes: &mut usize) -> bool {
     let size = detail.type_url.len() + detail.value.len() + super::limits::HEADER_BYTES;
-    match room_bytes.checked_sub(size) {
-        Some(rest) => *room_bytes = rest,
-        None => return false,
-    }
-    true
+    let rest = room_bytes.checked_sub(size);
+    rest.map(|rest| *room_bytes = rest).is_some()
 }
 
 #[inline]

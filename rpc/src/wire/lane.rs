@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::{
     error::WireError,
-    fields::{put_with_length, take, take_varint},
+    fields::{put_with_length, take_varint},
 };
 
 /// Appends the length of the head, the head that `fill` writes, and the message.
@@ -22,7 +22,7 @@ pub fn split_call(mut payload: &[u8]) -> Result<(&[u8], &[u8]), WireError> {
     let malformed = || WireError::Malformed("head length");
     let length = take_varint(&mut payload).ok_or_else(malformed)?;
     let length = usize::try_from(length).map_err(|_| malformed())?;
-    let head = take(&mut payload, length).ok_or_else(malformed)?;
+    let head = payload.split_off(..length).ok_or_else(malformed)?;
     Ok((head, payload))
 }
 

@@ -55,10 +55,7 @@ impl Total {
 
     /// Returns the use and the limit.
     pub(crate) fn gauge(&self) -> (usize, usize) {
-        let Usage {
-            ordinary, critical, ..
-        } = &self.usage;
-        let used = ordinary.load(Relaxed) + critical.load(Relaxed);
+        let used = self.usage.ordinary.load(Relaxed) + self.usage.critical.load(Relaxed);
         (used, self.limit_bytes())
     }
 

@@ -250,10 +250,19 @@ impl Body {
 
     /// Passes each part of a stream to `observer`, which may change it. The stream is dropped before the observer.
     pub(crate) fn observe(&mut self, observer: impl FnMut(&mut Result<Part>) + Send + 'static) {
-        self.kind = match mem::replace(&mut self.kind, Kind::Single(None)) {
-            Kind::Stream(stream) => Kind::Stream(Box::pin(Observed { stream, observer })),
-            single @ Kind::Single(_) => single,
-        };
+        if self.is_stream()
+            && let Kind::Stream(stream) = mem::replace(&mut self.kind, Kind::Single(None))
+        {
+            // In this order, the stream is dropped before the observer.
+            let mut both = (stream, observer);
+            let observed = Self::from_fn(move |cx, amount| {
+                let (stream, observer) = &mut both;
+                let mut part = ready!(stream.as_mut().poll_part(cx, amount));
+                observer(&mut part);
+                Poll::Ready(part)
+            });
+            self.kind = observed.kind;
+        }
     }
 
     /// Takes the trailing metadata, which is complete once the body has ended.
@@ -269,25 +278,6 @@ impl fmt::Debug for Body {
             Kind::Single(Some(message)) => write!(f, "Body({} bytes)", message.len()),
             Kind::Stream(_) => f.write_str("Body(stream)"),
         }
-    }
-}
-
-struct Observed<O> {
-    stream: Pin<Box<dyn Source>>,
-    observer: O,
-}
-
-impl<O> Unpin for Observed<O> {}
-
-impl<O: FnMut(&mut Result<Part>) + Send> BodyStream for Observed<O> {
-    fn poll_part(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        amount: Amount,
-    ) -> Poll<Result<Part>> {
-        let mut part = ready!(self.stream.as_mut().poll_part(cx, amount));
-        (self.observer)(&mut part);
-        Poll::Ready(part)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     message::{Encode, Whole},
     metadata::Metadata,
     method::{AnyCoding, MethodDescriptor},
-    proto::{MemoryLimit, encoded_limit_bytes},
+    proto::{encoded_limit_bytes, limit_memory},
     status::{Result, Status},
     wire::{put_length, set_length},
 };
@@ -36,7 +36,12 @@ thread_local! {
 pub(crate) struct Coding<T> {
     encode: fn(&T, Codec, usize, &str) -> Result<Bytes>,
     encode_owned: fn(T, Codec, usize, &str) -> Result<Bytes>,
-    append: fn(&T, Codec, usize, &str, &mut BytesMut) -> Result<Option<Bytes>>,
+    /// Appends a small message to `out`, preceded by its length. A message that is not small is returned instead, and `out` is left
+    /// unchanged.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`encode`](Self::encode). `out` is left unchanged then.
+    pub(super) append: fn(&T, Codec, usize, &str, &mut BytesMut) -> Result<Option<Bytes>>,
     decode: Decode<T>,
     /// For a response, a `fn(Status) -> E` for each error enum of the method.
     errors: [Option<&'static AnyCoding>; 2],
@@ -113,22 +118,6 @@ impl<T: 'static> Coding<T> {
         path: &str,
     ) -> Result<Bytes> {
         (self.encode_owned)(message, codec, limit_bytes, path)
-    }
-
-    /// Appends a small message to `out`, preceded by its length. A message that is not small is returned instead, and `out` is left
-    /// unchanged.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`encode`](Self::encode). `out` is left unchanged then.
-    pub(crate) fn append(
-        &self,
-        message: &T,
-        codec: Codec,
-        limit_bytes: usize,
-        path: &str,
-        out: &mut BytesMut,
-    ) -> Result<Option<Bytes>> {
-        (self.append)(message, codec, limit_bytes, path, out)
     }
 
     /// Decodes a message within `sizes`.
@@ -235,7 +224,7 @@ fn decode<M: Whole<WAY>, const WAY: u8>(
 ) -> Result<M> {
     let (len_bytes, limit_bytes) = (bytes.len(), sizes.message_bytes());
     check_size(len_bytes, limit_bytes, path)?;
-    let _limit = sizes.decoded_bytes().map(MemoryLimit::set);
+    let _limit = sizes.decoded_bytes().map(limit_memory);
     let message = M::decode(codec, bytes).map_err(|status| of_method(path, status))?;
     if len_bytes > limit_bytes
         && let Some(content_bytes) = message.content_bytes()

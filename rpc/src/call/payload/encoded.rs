@@ -136,7 +136,7 @@ impl<T: 'static, E: CallError> Encoded<T, E> {
             };
             for _ in 0..self.items_per_unit {
                 let polled = self.stream.poll_read(cx, |item| {
-                    let appended = self.coding.append(
+                    let appended = (self.coding.append)(
                         item,
                         self.codec,
                         self.limit_bytes,

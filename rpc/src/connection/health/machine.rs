@@ -151,13 +151,7 @@ impl Health {
 
     /// Returns whether the destination is away because it does not answer.
     pub(crate) const fn is_silent(&self) -> bool {
-        matches!(
-            self.state,
-            State::Away(Away {
-                is_silent: true,
-                ..
-            })
-        )
+        matches!(&self.state, State::Away(away) if away.is_silent)
     }
 
     pub(crate) fn is_avoided(&self, now: Instant) -> bool {

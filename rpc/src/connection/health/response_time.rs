@@ -22,13 +22,9 @@ impl ResponseTime {
     /// Records a measured response time.
     pub(super) fn record(&mut self, took: Duration) {
         match &mut self.0 {
-            Some(Estimate {
-                smoothed,
-                deviation,
-                is_measured: true,
-            }) => {
-                *deviation = (*deviation * 3 + smoothed.abs_diff(took)) / 4;
-                *smoothed = (*smoothed * 7 + took) / 8;
+            Some(it) if it.is_measured => {
+                it.deviation = (it.deviation * 3 + it.smoothed.abs_diff(took)) / 4;
+                it.smoothed = (it.smoothed * 7 + took) / 8;
             }
             estimate => *estimate = Some(Estimate::first(took, true)),
         }
@@ -39,14 +35,8 @@ impl ResponseTime {
         self.0 = Some(Estimate::first(took, false));
     }
 
-    pub(super) const fn is_measured(&self) -> bool {
-        matches!(
-            self.0,
-            Some(Estimate {
-                is_measured: true,
-                ..
-            })
-        )
+    pub(super) fn is_measured(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.is_measured)
     }
 
     pub(super) fn usual(&self) -> Option<Duration> {
@@ -55,17 +45,9 @@ impl ResponseTime {
 
     /// Returns the timeout for an answer, between these bounds. `max` takes precedence.
     pub(super) fn timeout(&self, min: Duration, max: Duration) -> Duration {
-        match &self.0 {
-            None => max,
-            Some(Estimate {
-                smoothed,
-                deviation,
-                ..
-            }) => {
-                let worst_case = smoothed.saturating_add(deviation.saturating_mul(4));
-                worst_case.saturating_mul(SAFETY_FACTOR).max(min).min(max)
-            }
-        }
+        let Some(it) = &self.0 else { return max };
+        let worst_case = it.smoothed.saturating_add(it.deviation.saturating_mul(4));
+        worst_case.saturating_mul(SAFETY_FACTOR).max(min).min(max)
     }
 }
 

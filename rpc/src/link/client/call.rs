@@ -32,7 +32,7 @@ use crate::{
     link::{
         compression,
         io::{CloseCode, Link},
-        lane::{NotQueued, Outbox, Wake},
+        lane::{NotQueued, Wake},
         limits::HEAD_ROOM_BYTES,
         stream::{FrameReader, Side, put_frame, wire_status},
     },
@@ -139,13 +139,12 @@ impl<L: Link> Future for Call<'_, L> {
         let this = &mut *self;
         loop {
             match &mut this.phase {
-                Phase::Ready => match this.send(cx) {
-                    Ok(()) => {}
-                    Err(status) => {
+                Phase::Ready => {
+                    if let Err(status) = this.send(cx) {
                         this.request = None;
                         return Poll::Ready(Err(status));
                     }
-                },
+                }
                 Phase::Blocked(until) => {
                     let unblocked = ready!(until.as_mut().poll(cx));
                     this.phase = Phase::Ready;
@@ -419,7 +418,9 @@ impl<L: Link> Drop for LaneCall<'_, L> {
             // Queue the cancellation before the slot is freed: a retired lane ends as soon as no call waits on it. If the server has
             // answered in the meantime, it ignores the cancellation, and the table drops the answer.
             let outbox = &self.lane.outbox;
-            cancel(outbox, self.id);
+            outbox.put(Wake::Now, |out| {
+                put_frame(out, FrameType::Error, None, self.id, |_| {})
+            });
             drop(outbox.calls(|calls| calls.abandon(Ids::slot(self.id))));
         }
         if self.listens
@@ -428,12 +429,6 @@ impl<L: Link> Drop for LaneCall<'_, L> {
             pump.wake_task();
         }
     }
-}
-
-fn cancel<T>(outbox: &Outbox<T>, id: RequestId) {
-    outbox.put(Wake::Now, |out| {
-        put_frame(out, FrameType::Error, None, false, id, |_| {})
-    });
 }
 
 /// Returns the phase of a call that waits for `until`, unless its request is taken back.
@@ -499,12 +494,7 @@ fn decode_response(payload: &[u8], sizes: SizeLimits) -> Result<Response, WireEr
 /// Appends the Request frame of a call on a lane.
 fn put_request<L: Link>(state: &State<L>, request: &Request, id: RequestId, out: &mut BytesMut) {
     let message = request.body.as_one().map_or(&[][..], Bytes::as_ref);
-    put_frame(
-        out,
-        FrameType::Request,
-        Some(request.codec),
-        false,
-        id,
-        |out| wire::put_call(out, |out| _ = state.put_request_head(request, out), message),
-    );
+    put_frame(out, FrameType::Request, Some(request.codec), id, |out| {
+        wire::put_call(out, |out| _ = state.put_request_head(request, out), message)
+    });
 }

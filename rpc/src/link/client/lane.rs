@@ -1,6 +1,7 @@
 //! One lane of a client's connection: its task, and the responses to its calls.
 
 use std::{
+    mem::DropGuard,
     sync::Arc,
     task::{Context, Waker},
     time::Duration,
@@ -20,7 +21,7 @@ use crate::{
     link::{
         io::{Broken, Link, SendHalf, StreamCode},
         lane::{Frames, LaneEnd, Outbox, Pump, SharedPump},
-        stream::{FrameReader, ReadError, Side, broken_status, set_priority, wire_status},
+        stream::{FrameReader, ReadError, Side, read_status, set_priority, wire_status},
     },
     method::Priority,
     platform::{spawn, timeout},
@@ -85,10 +86,11 @@ pub(super) async fn run<L: Link>(
     priority: Priority,
     reading: ReadingTask<L>,
 ) {
-    let mut guard = FailOnDrop {
-        outbox: &lane.outbox,
-        is_armed: true,
-    };
+    // Fails the calls of a lane if its task is dropped, for example because the runtime shuts down.
+    let guard = DropGuard::new((), |()| {
+        let status = Status::unavailable("the task that carried the call was ended");
+        fail_all(&lane.outbox, &status);
+    });
     let opened = match state
         .credential
         .as_ref()
@@ -123,7 +125,7 @@ pub(super) async fn run<L: Link>(
         }
     };
     drop(reading);
-    guard.is_armed = false;
+    DropGuard::dismiss(guard);
     let status = match end {
         LaneEnd::Finished if has_retired(&lane.outbox) => return,
         LaneEnd::Finished => {
@@ -138,16 +140,14 @@ pub(super) async fn run<L: Link>(
                 state.link.name()
             ))
         }
-        LaneEnd::Failed(ReadError::Wire(error)) => {
-            state.break_protocol(&error);
-            wire_status(Side::Client, &error)
-        }
-        LaneEnd::Failed(ReadError::Broken(broken @ Broken::Stream(_))) => {
-            broken_status(Side::Client, &broken)
-        }
-        LaneEnd::Failed(ReadError::Limit(status)) => status,
         // The connection has ended. The monitor fails all calls.
-        LaneEnd::Failed(ReadError::Broken(_)) => return,
+        LaneEnd::Failed(ReadError::Broken(Broken::Closed(..) | Broken::Lost(_))) => return,
+        LaneEnd::Failed(error) => {
+            if let ReadError::Wire(error) = &error {
+                state.break_protocol(error);
+            }
+            read_status(Side::Client, &error)
+        }
     };
     fail_all(&lane.outbox, &status);
 }
@@ -155,21 +155,6 @@ pub(super) async fn run<L: Link>(
 /// Returns whether a lane takes no further calls and has neither calls that wait nor frames to write.
 fn has_retired<R>(outbox: &Outbox<Calls<R>>) -> bool {
     outbox.is_retired() && !outbox.calls(|calls| calls.has_waiting()) && outbox.queued_bytes() == 0
-}
-
-/// Fails the calls of a lane if its task is dropped, for example because the runtime shuts down.
-struct FailOnDrop<'a, R> {
-    outbox: &'a Outbox<Calls<R>>,
-    is_armed: bool,
-}
-
-impl<R> Drop for FailOnDrop<'_, R> {
-    fn drop(&mut self) {
-        if self.is_armed {
-            let status = Status::unavailable("the task that carried the call was ended");
-            fail_all(self.outbox, &status);
-        }
-    }
 }
 
 /// Handles the frames that a server sends on a lane.

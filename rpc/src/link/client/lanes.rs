@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -47,12 +47,6 @@ impl<L: Link> Default for PriorityLanes<L> {
     }
 }
 
-impl<L: Link> PriorityLanes<L> {
-    fn open(&self) -> MutexGuard<'_, Vec<Arc<Lane<L>>>> {
-        lock(&self.open)
-    }
-}
-
 impl<L: Link> Lanes<L> {
     /// Creates the lanes of a connection. Their tasks run on the current runtime.
     pub(super) fn new(state: Arc<State<L>>) -> Self {
@@ -77,7 +71,7 @@ impl<L: Link> Lanes<L> {
     /// Opens a lane if fewer lanes are open than calls are spread over. Otherwise returns the lane with the shortest queue.
     pub(super) fn open(&self, priority: Priority) -> Arc<Lane<L>> {
         let lanes = &self.by_priority[usize::from(priority.number())];
-        let mut open = lanes.open();
+        let mut open = lock(&lanes.open);
         open.retain(|lane| lane.outbox.takes_calls());
         let spread = self.spread.load(Ordering::Relaxed);
         if open.len() < spread {
@@ -129,7 +123,7 @@ impl<L: Link> Lanes<L> {
     /// path was unavailable for long. Until the retransmission all later data on a lane waits.
     pub(super) fn replace(&self) {
         for lanes in &self.by_priority {
-            for lane in lanes.open().drain(..) {
+            for lane in lock(&lanes.open).drain(..) {
                 lane.outbox.retire();
             }
         }
@@ -147,7 +141,7 @@ impl<L: Link> Lanes<L> {
         let is_open = |lane: &&Arc<Lane<L>>| !lane.outbox.is_closed();
         self.by_priority
             .iter()
-            .map(|lanes| lanes.open().iter().filter(is_open).count())
+            .map(|lanes| lock(&lanes.open).iter().filter(is_open).count())
             .sum()
     }
 }

@@ -1,6 +1,7 @@
 //! State of the liveness checks of a client's connection. The task that performs the checks is in `monitor`.
 
 use std::{
+    mem,
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -121,13 +122,8 @@ impl Liveness {
             ping_number(id).filter(|number| *number <= self.last_ping.load(Ordering::Relaxed))
         {
             // A second answer to an earlier Ping must not hide the answer to a later one.
-            self.last_pong.send_if_modified(|last| {
-                let is_newer = number > *last;
-                if is_newer {
-                    *last = number;
-                }
-                is_newer
-            });
+            self.last_pong
+                .send_if_modified(|last| mem::replace(last, number.max(*last)) < number);
         }
     }
 

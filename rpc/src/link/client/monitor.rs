@@ -2,7 +2,11 @@
 //!
 //! While calls wait, the task sends a Ping at intervals and expects a Pong. Independently of calls it detects a server that is silent.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    mem::{self, DropGuard},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
@@ -46,7 +50,7 @@ const MAX_SPREAD_TIME: Duration = Duration::from_secs(30);
 /// Starts the monitor of a connection on the current runtime.
 pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
     // Created before the task is spawned: a task on a runtime that shuts down may be dropped without being polled.
-    let guard = FailOnDrop(Arc::clone(&lanes.state));
+    let guard = DropGuard::new(Arc::clone(&lanes.state), |state| fail_calls(&state));
     if lanes.state.is_reverse() {
         platform::spawn(run_reverse(guard, lanes));
     } else {
@@ -55,7 +59,7 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
 }
 
 /// Monitors the calls of a server to its client. The server itself detects a client that has failed.
-async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
+async fn run_reverse<L: Link>(_guard: impl Send, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
     let (mut packets, mut spreading) = (traffic(state), Spreading::default());
     let mut paths = publish_paths(state);
@@ -69,7 +73,7 @@ async fn run_reverse<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
     Box::pin(state.on_lost(&broken)).await;
 }
 
-async fn run<L: Link>(_guard: FailOnDrop<L>, lanes: Arc<Lanes<L>>) {
+async fn run<L: Link>(_guard: impl Send, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
     let closed = state.link.closed();
     tokio::pin!(closed);
@@ -100,18 +104,13 @@ fn publish_paths<L: Link>(state: &State<L>) -> BoxFuture<'_, ()> {
 /// Fails all calls of a connection when its monitor ends.
 ///
 /// If the monitor ends without a reason of its own, its runtime has shut down, and with it all tasks that could complete the calls.
-struct FailOnDrop<L: Link>(Arc<State<L>>);
-
-impl<L: Link> Drop for FailOnDrop<L> {
-    fn drop(&mut self) {
-        let Self(state) = self;
-        // If the connection has ended before, the first reason remains.
-        state.refuse(Status::unavailable(format!(
-            "the runtime on which the connection to {} was made has ended: it must live as long as the calls",
-            state.link.name()
-        )));
-        state.fail_calls(&state.closed_status());
-    }
+fn fail_calls<L: Link>(state: &State<L>) {
+    // If the connection has ended before, the first reason remains.
+    state.refuse(Status::unavailable(format!(
+        "the runtime on which the connection to {} was made has ended: it must live as long as the calls",
+        state.link.name()
+    )));
+    state.fail_calls(&state.closed_status());
 }
 
 /// Waits until the server is lost, whether or not calls are in flight.

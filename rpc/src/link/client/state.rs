@@ -35,7 +35,7 @@ use crate::{
         limits::CALLS_BEFORE_HELLO,
         services::{RemoteServices, Services},
         silence::while_heard,
-        stream::{FrameReader, ReadError, Side, broken_status, read_status, wire_status},
+        stream::{FrameReader, ReadError, Side, read_status, wire_status},
     },
     method::Priority,
     platform::lock,
@@ -377,10 +377,7 @@ impl<L: Link> State<L> {
 
     /// Returns the status of a call whose stream could not be opened or written.
     pub(super) fn broken_status(&self, broken: &Broken) -> Status {
-        match broken {
-            Broken::Stream(_) => broken_status(Side::Client, broken),
-            _ => self.read_status(&ReadError::Broken(broken.clone())),
-        }
+        self.read_status(&ReadError::Broken(broken.clone()))
     }
 }
 

@@ -1,8 +1,13 @@
 //! Calls on their own stream: calls that stream messages, and calls with a large request.
 
-use std::{error::Error as _, mem, pin::pin, sync::Arc};
+use std::{
+    error::Error as _,
+    mem::{self, DropGuard},
+    pin::pin,
+    sync::Arc,
+};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::task::AbortHandle;
 
 use super::{connection::Connection, permit::OwnedPermit};
@@ -43,19 +48,19 @@ pub(super) async fn call<L: Link>(
     set_priority(&mut send, request.priority);
     let (id, mut number) = (state.ids.for_stream(), None);
     let mut writer = CallWriter::new(send, id, request.codec, state.budget.clone());
-    writer.put(FrameType::Request, Some(request.codec), false, |out| {
+    writer.put(FrameType::Request, |out| {
         number = state.put_request_head(&request, out);
     });
     let (mut reader, codec) = (FrameReader::new(recv, state.budget.clone()), request.codec);
     (writer.sizes, reader.sizes) = (request.sizes, request.sizes);
     let body = mem::replace(&mut request.body, Body::empty());
     if request.is_oneway() {
-        let mut gap = Gap {
-            connection: connection.clone(),
-            priority: request.priority,
-            id,
-            number,
-        };
+        let (reporter, priority) = (connection.clone(), request.priority);
+        let mut gap = DropGuard::new(number, move |number| {
+            if let Some(number) = number {
+                report_gap(&reporter, priority, id, number);
+            }
+        });
 
         // The caller writes the request, so that large requests do not pile up.
         match write_request(&mut writer, body).await {
@@ -66,7 +71,7 @@ pub(super) async fn call<L: Link>(
         connection.queued(&request);
         return answer(connection, reader, codec, permit)
             .await
-            .inspect(|_| gap.number = None);
+            .inspect(|_| *gap = None);
     }
     if body
         .as_one()
@@ -81,37 +86,21 @@ pub(super) async fn call<L: Link>(
     if request.state.keeps_sending() {
         // The call keeps its place on the connection until both halves have ended.
         let held = Arc::new((connection.clone(), permit));
-        let mut sender = RequestSender::spawn(writer, body, Arc::clone(&held));
+        let sender = spawn_sender(writer, body, Arc::clone(&held));
         return answer(connection, reader, codec, held)
             .await
-            .inspect(|_| sender.0 = None);
+            .inspect(|_| _ = DropGuard::dismiss(sender));
     }
-    let sender = RequestSender::spawn(writer, body, ());
+    let sender = spawn_sender(writer, body, ());
     answer(connection, reader, codec, (permit, sender)).await
 }
 
 /// Reports the number of a one-way call that has ended early. A reset can discard its head, for which the later calls would wait.
-struct Gap<L: Link> {
-    connection: Connection<L>,
-    priority: Priority,
-    id: RequestId,
-    number: Option<u64>,
-}
-
-impl<L: Link> Drop for Gap<L> {
-    fn drop(&mut self) {
-        if let Some(number) = self.number
-            && self.connection.lifecycle().end().is_none()
-        {
-            self.connection
-                .lane(self.priority)
-                .outbox
-                .put(Wake::Now, |out| {
-                    put_frame(out, FrameType::Error, None, false, self.id, |out| {
-                        out.extend(number.to_be_bytes())
-                    })
-                });
-        }
+fn report_gap<L: Link>(connection: &Connection<L>, priority: Priority, id: RequestId, number: u64) {
+    if connection.lifecycle().end().is_none() {
+        let fill = |out: &mut BytesMut| out.extend(number.to_be_bytes());
+        let put = |out: &mut BytesMut| put_frame(out, FrameType::Error, None, id, fill);
+        connection.lane(priority).outbox.put(Wake::Now, put);
     }
 }
 
@@ -178,36 +167,26 @@ pub(super) async fn failure(response: Result<Response>) -> Result<Response> {
     ))
 }
 
-/// Task that sends the messages of a request. Dropping this handle aborts the task.
-struct RequestSender(Option<AbortHandle>);
-
-impl RequestSender {
-    fn spawn<S: SendHalf>(
-        mut writer: CallWriter<S>,
-        body: Body,
-        held: impl Send + 'static,
-    ) -> Self {
-        let task = spawn(async move {
-            let _held = held;
-            let mut delivered = pin!(writer.stopped());
-            let written = tokio::select! {
-                biased;
-                written = write_request(&mut writer, body) => written,
-                () = &mut delivered => return writer.reset(StreamCode::Done),
-            };
-            match written {
-                Ok(()) => delivered.await,
-                Err(error) => writer.reset(code_of(&error)),
-            }
-        });
-        Self(Some(task.abort_handle()))
-    }
-}
-
-impl Drop for RequestSender {
-    fn drop(&mut self) {
-        self.0.iter().for_each(AbortHandle::abort);
-    }
+/// Spawns the task that sends the messages of a request. Dropping the guard aborts the task.
+fn spawn_sender<S: SendHalf, H: Send + 'static>(
+    mut writer: CallWriter<S>,
+    body: Body,
+    held: H,
+) -> DropGuard<AbortHandle, impl FnOnce(AbortHandle) + use<S, H>> {
+    let task = spawn(async move {
+        let _held = held;
+        let mut delivered = pin!(writer.stopped());
+        let written = tokio::select! {
+            biased;
+            written = write_request(&mut writer, body) => written,
+            () = &mut delivered => return writer.reset(StreamCode::Done),
+        };
+        match written {
+            Ok(()) => delivered.await,
+            Err(error) => writer.reset(code_of(&error)),
+        }
+    });
+    DropGuard::new(task.abort_handle(), |task| task.abort())
 }
 
 async fn write_request<S: SendHalf>(

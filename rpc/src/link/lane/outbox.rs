@@ -1,7 +1,7 @@
 //! Send queue of a lane.
 
 use std::{
-    fmt, mem,
+    mem,
     ops::RangeInclusive,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -251,12 +251,6 @@ impl<T> Outbox<T> {
     #[inline]
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<T> fmt::Debug for Outbox<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outbox").finish_non_exhaustive()
     }
 }
 

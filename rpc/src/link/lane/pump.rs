@@ -333,16 +333,8 @@ mod tests {
 
     /// Returns how many of 1000 received frames a pump handles if its first write fails.
     fn handled<const READS: bool>() -> usize {
-        let frame = |out: &mut BytesMut| {
-            put_frame(
-                out,
-                FrameType::Pong,
-                None,
-                false,
-                RequestId([1; 16]),
-                |_| {},
-            )
-        };
+        let frame =
+            |out: &mut BytesMut| put_frame(out, FrameType::Pong, None, RequestId([1; 16]), |_| {});
         let mut received = BytesMut::new();
         (0..1000).for_each(|_| frame(&mut received));
         let budget = Budget::detached();

@@ -27,6 +27,7 @@
 
 use std::{
     future::poll_fn,
+    mem::DropGuard,
     sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
     task::{Context, Poll, Waker},
 };
@@ -65,7 +66,12 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> SharedPump<S, R, F> {
     pub(crate) async fn run(&self, pump: Pump<S, R, F>) -> (LaneEnd, Option<Pump<S, R, F>>) {
         let closer = CloseOnDrop(Arc::clone(&pump.outbox));
         self.lock().pump = Some(pump);
-        let unshare = UnshareOnDrop(self);
+        // Removes the pump when the task of the lane ends, even if the task is aborted.
+        let unshare = DropGuard::new((), |()| {
+            // Two statements: the lock is released before the pump is dropped.
+            let pump = self.lock().pump.take();
+            drop(pump);
+        });
         let end = poll_fn(|cx| {
             let mut state = self.lock();
             let State { pump, task, end } = &mut *state;
@@ -104,17 +110,6 @@ impl<S: SendHalf, R: RecvHalf, F: Frames> SharedPump<S, R, F> {
 
     fn lock(&self) -> MutexGuard<'_, State<S, R, F>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Removes the pump when the task of the lane ends, even if the task is aborted.
-struct UnshareOnDrop<'a, S: SendHalf, R: RecvHalf, F: Frames>(&'a SharedPump<S, R, F>);
-
-impl<S: SendHalf, R: RecvHalf, F: Frames> Drop for UnshareOnDrop<'_, S, R, F> {
-    fn drop(&mut self) {
-        // Two statements: the lock is released before the pump is dropped.
-        let pump = self.0.lock().pump.take();
-        drop(pump);
     }
 }
 

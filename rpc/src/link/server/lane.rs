@@ -245,7 +245,7 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 return Ok(());
             }
         };
-        let (target, rank) = ((method, deadline(&head)), admitted.rank);
+        let (target, rank) = ((method, deadline(&head)), admitted.call.rank);
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
         let request = self.state.request(target, head, codec, body);
@@ -385,15 +385,15 @@ fn put_result(
         put_status(out, id, &too_many_trailers());
         return None;
     }
-    if !fits_frame(
-        response.metadata.size_bytes() + trailers.size_bytes(),
-        message,
-    ) {
+    let metadata_bytes = response.metadata.size_bytes() + trailers.size_bytes();
+    if HEAD_ROOM_BYTES + metadata_bytes + message.len() > MAX_HEAD_BYTES {
         response.body = response.body.with_trailers(trailers);
         return Some(Ok(response));
     }
     let head = |out: &mut BytesMut| ResponseHead::encode(&response.metadata, &trailers, out);
-    put_response(out, id, codec, head, message);
+    put_frame(out, FrameType::Response, Some(codec), id, |out| {
+        wire::put_call(out, head, message);
+    });
     None
 }
 
@@ -404,25 +404,8 @@ fn exceeds_lane(status: &Status, sizes: SizeLimits) -> bool {
             && !StatusHead::is_small(status)
 }
 
-const fn fits_frame(metadata_bytes: usize, message: &[u8]) -> bool {
-    HEAD_ROOM_BYTES + metadata_bytes + message.len() <= MAX_HEAD_BYTES
-}
-
-#[inline]
-fn put_response(
-    out: &mut BytesMut,
-    id: RequestId,
-    codec: Codec,
-    head: impl FnOnce(&mut BytesMut),
-    message: &[u8],
-) {
-    put_frame(out, FrameType::Response, Some(codec), false, id, |out| {
-        wire::put_call(out, head, message);
-    });
-}
-
 fn put_status(out: &mut BytesMut, id: RequestId, status: &Status) {
-    put_frame(out, FrameType::Error, None, false, id, |out| {
+    put_frame(out, FrameType::Error, None, id, |out| {
         StatusHead::encode(status, out);
     });
 }
@@ -451,15 +434,7 @@ fn size_bytes(response: &Response) -> usize {
 
 /// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
 async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Response>) {
-    let Reply {
-        ref active,
-        ref outbox,
-        codec,
-        priority,
-        deadline,
-        ..
-    } = *reply;
-    let state = &active.state;
+    let (active, state) = (&reply.active, &reply.active.state);
     let stream = state.link.open_uni();
     let exceeded = match state
         .budget
@@ -467,8 +442,8 @@ async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Re
         .await
     {
         Ok((Ok(mut send), _charge)) => {
-            set_priority(&mut send, priority);
-            let mut writer = CallWriter::new(send, active.id(), codec, state.budget.clone());
+            set_priority(&mut send, reply.priority);
+            let mut writer = CallWriter::new(send, active.id(), reply.codec, state.budget.clone());
             writer.sizes = state.sizes;
             // Resolves when the client cancels the call, or when it has acknowledged the complete response.
             let mut stopped = pin!(writer.stopped());
@@ -478,7 +453,7 @@ async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Re
                     return stopped.await;
                 },
                 () = &mut stopped => {}
-                () = sleep_past(deadline) => {}
+                () = sleep_past(reply.deadline) => {}
             }
             writer.unsent_and_exceeded()
         }
@@ -488,6 +463,8 @@ async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Re
     // The client knows nothing about the stream of the response yet, so it needs an answer on the lane.
     if let Some(exceeded) = exceeded {
         let status = unread_exceeded(exceeded);
-        outbox.put(Wake::Now, |out| put_status(out, active.id(), &status));
+        reply
+            .outbox
+            .put(Wake::Now, |out| put_status(out, active.id(), &status));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     future::poll_fn,
+    mem::DropGuard,
     pin::pin,
     sync::{
         Arc,
@@ -72,7 +73,8 @@ pub(crate) async fn serve_in<L: Link, D: Dispatch>(
         peer,
     ));
     let _watched = peaks.watch(&state.budget);
-    let _abort = AbortOnDrop(Arc::clone(&state));
+    // Aborts the handlers of all calls at the end of the connection.
+    let _abort = DropGuard::new((), |()| state.calls.close());
     // The detection has its own task, so that new streams do not wake it.
     let mut silence = JoinSet::new();
     if state.link.max_silence().is_some() && !matches!(*state.direction(), Direction::Reverse(_)) {
@@ -258,15 +260,6 @@ fn probe<L: Link, D: Dispatch>(state: &State<L, D>) {
 
 fn log_end<L: Link>(link: &L, broken: &Broken) {
     tracing::debug!(peer = %link.peer(), reason = %OneLine(&broken), "the connection ended");
-}
-
-/// Aborts the handlers of all calls at the end of the connection.
-struct AbortOnDrop<L: Link, D: Dispatch>(Arc<State<L, D>>);
-
-impl<L: Link, D: Dispatch> Drop for AbortOnDrop<L, D> {
-    fn drop(&mut self) {
-        self.0.calls.close();
-    }
 }
 
 /// Serves a bidirectional stream. Its first frame decides whether it is a lane or a single call.

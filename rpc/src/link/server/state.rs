@@ -117,8 +117,8 @@ impl<L: Link, D: Dispatch> State<L, D> {
     #[inline]
     pub(super) fn call(&self, request: Request, admitted: Admitted) -> Execution {
         match admitted.guard {
-            Some(guard) => self.call_in_order(request, admitted.memory, guard),
-            None => self.call_now(request, admitted.memory),
+            Some(guard) => self.call_in_order(request, admitted.call.memory, guard),
+            None => self.call_now(request, admitted.call.memory),
         }
     }
 
@@ -300,19 +300,10 @@ impl<L: Link, D: Dispatch> State<L, D> {
             return Err(status.with_not_accepted());
         }
         let arrived_bytes = head.metadata.size_bytes() + message_bytes;
-        let CheckedCall {
-            rank,
-            is_critical,
-            memory,
-        } = self
+        let call = self
             .calls
             .admit(calls, method.descriptor(), arrived_bytes)?;
-        Ok(Admitted {
-            rank,
-            is_critical,
-            memory,
-            guard,
-        })
+        Ok(Admitted { call, guard })
     }
 
     /// Counts a call as in flight until the guard is dropped.
@@ -434,10 +425,7 @@ pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
 
 /// A call that may begin.
 pub(super) struct Admitted {
-    pub(super) rank: Rank,
-    /// Whether the call may use the reserves.
-    pub(super) is_critical: bool,
-    pub(super) memory: CallMemory,
+    pub(super) call: CheckedCall,
     guard: Option<SlotGuard>,
 }
 

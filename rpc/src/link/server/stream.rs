@@ -21,7 +21,6 @@ use crate::{
         stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority},
     },
     metadata::Metadata,
-    method::MethodDescriptor,
     observe,
     platform::{Instant, sleep_until, wake_worker},
     server::too_many_trailers,
@@ -47,7 +46,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         let method = state.method(&head)?;
         // Checked first, so that the call itself does not count.
         let active = match state.admit(state.calls.len(), (&method, &head), head.order, 0) {
-            Ok(admitted) => Ok((state.begin(header.id, admitted.rank, false)?, admitted)),
+            Ok(admitted) => Ok((state.begin(header.id, admitted.call.rank, false)?, admitted)),
             // A refused call takes no place from others while its client reads the status.
             Err(status) => Err(status),
         };
@@ -78,13 +77,14 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     };
     let target = (method.clone(), deadline(&head));
     let mut request = state.request(target, head, codec, Body::empty());
-    let mut intake = admitted.memory.intake(request.method.descriptor());
-    admitted.memory.keep(&mut intake);
-    let single = request.method.descriptor().is_some_and(takes_one);
+    let mut intake = admitted.call.memory.intake(request.method.descriptor());
+    admitted.call.memory.keep(&mut intake);
+    let shape = request.method.descriptor().map(|it| it.shape);
+    let single = shape.is_some_and(|it| !it.client_streams());
     let (link, budget, caller) = (&state.link, &state.budget, &state.calls.peer.caller);
     let upload = state
         .unread
-        .add(link, budget, caller.memory(), admitted.is_critical);
+        .add(link, budget, caller.memory(), admitted.call.is_critical);
     if !single {
         state.uploads.add(&upload, link, budget, caller);
     }
@@ -92,10 +92,8 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     let evicted = || upload.evicted.wait();
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
     let deadline = request.deadline;
-    let subscribed = request
-        .method
-        .descriptor()
-        .filter(|it| it.shape.server_streams())
+    let subscribed = shape
+        .filter(|it| it.server_streams())
         .map(|_| Subscribed::default());
     if subscribed.is_some() {
         request.state.rare_mut().subscribed.clone_from(&subscribed);
@@ -162,18 +160,13 @@ pub(super) async fn sleep_past(deadline: Option<Instant>) {
 /// Maximum time after the deadline of a call for sending its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn takes_one(method: &'static MethodDescriptor) -> bool {
-    !method.shape.client_streams()
-}
-
 /// Writes a response and the explicit end of the call, and finishes the stream.
 ///
 /// Returns `false` if that is impossible, because the client has cancelled the call, does not read the response, or is gone. The stream is
 /// reset when the writer is dropped.
 async fn write_response<S: SendHalf>(writer: &mut CallWriter<S>, response: Response) -> bool {
     let Response { metadata, body } = response;
-    let codec = writer.codec();
-    writer.put(FrameType::Response, Some(codec), false, |out| {
+    writer.put(FrameType::Response, |out| {
         ResponseHead::encode(&metadata, &Metadata::new(), out);
     });
     let status = match writer.write_body(body).await {
@@ -197,13 +190,7 @@ pub(super) async fn write_late<S: SendHalf>(
     match result {
         Ok(response) => write_response(writer, response).await,
         Err(status) => {
-            let codec = writer.codec();
-            writer.put(
-                FrameType::Response,
-                Some(codec),
-                false,
-                ResponseHead::announce_failure,
-            );
+            writer.put(FrameType::Response, ResponseHead::announce_failure);
             write_status(writer, &status.with_accepted()).await
         }
     }

@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    fmt,
     future::poll_fn,
     mem,
     pin::Pin,
@@ -205,12 +204,6 @@ impl<R: RecvHalf> Drop for RecvBody<R> {
     }
 }
 
-impl<R: RecvHalf> fmt::Debug for RecvBody<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RecvBody").finish_non_exhaustive()
-    }
-}
-
 /// Returns the status of a call whose stream could not be read.
 pub(crate) fn read_status(side: Side, error: &ReadError) -> Status {
     match error {
@@ -247,7 +240,7 @@ pub(crate) fn wire_status(side: Side, error: &WireError) -> Status {
 }
 
 /// Returns the status of a call whose stream or connection has ended.
-pub(crate) fn broken_status(side: Side, broken: &Broken) -> Status {
+fn broken_status(side: Side, broken: &Broken) -> Status {
     match (side, broken) {
         (Side::Server, Broken::Stream(_)) => Status::cancelled("the client cancelled the call"),
         (Side::Client, Broken::Stream(UNREAD_CODE)) => Status::resource_exhausted(
@@ -308,7 +301,7 @@ mod tests {
 
     fn put(out: &mut BytesMut, kind: FrameType, messages: &[&[u8]]) {
         let codec = (kind == FrameType::StreamData).then_some(Codec::Postcard);
-        put_frame(out, kind, codec, false, RequestId([1; 16]), |out| {
+        put_frame(out, kind, codec, RequestId([1; 16]), |out| {
             for message in messages {
                 put_length(message.len(), out);
                 out.extend_from_slice(message);

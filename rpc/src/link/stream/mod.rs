@@ -6,7 +6,7 @@ mod requeue;
 mod upload;
 mod writer;
 
-pub(super) use body::{RecvBody, Side, broken_status, read_status, wire_status};
+pub(super) use body::{RecvBody, Side, read_status, wire_status};
 pub(super) use reader::{FrameReader, ReadError};
 pub(super) use upload::Upload;
 pub(super) use writer::{CallWriter, WriteError, put_frame, set_priority};

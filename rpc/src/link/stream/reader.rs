@@ -355,8 +355,7 @@ impl<R: RecvHalf> FrameReader<R> {
     }
 
     fn reset_count(&mut self) {
-        self.budget.sub(self.counted_bytes);
-        self.counted_bytes = 0;
+        self.budget.sub(mem::take(&mut self.counted_bytes));
     }
 }
 
@@ -365,11 +364,5 @@ impl<R> Drop for FrameReader<R> {
         self.budget.readers().fetch_sub(1, Relaxed);
         self.upload.iter().for_each(|it| it.end());
         self.budget.sub(self.counted_bytes);
-    }
-}
-
-impl<R> fmt::Debug for FrameReader<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FrameReader").finish_non_exhaustive()
     }
 }

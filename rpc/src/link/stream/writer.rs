@@ -88,14 +88,9 @@ impl<S: SendHalf> CallWriter<S> {
     }
 
     /// Queues a small frame of any type except StreamData. The frame does not wait for the budget.
-    pub(crate) fn put(
-        &mut self,
-        kind: FrameType,
-        codec: Option<Codec>,
-        oneway: bool,
-        fill: impl FnOnce(&mut BytesMut),
-    ) {
-        put_frame(&mut self.open, kind, codec, oneway, self.id, fill);
+    pub(crate) fn put(&mut self, kind: FrameType, fill: impl FnOnce(&mut BytesMut)) {
+        let codec = kind.has_codec().then_some(self.codec);
+        put_frame(&mut self.open, kind, codec, self.id, fill);
     }
 
     /// Queues one message in its own StreamData frame. A large message waits for the budget first.
@@ -289,7 +284,7 @@ impl<S: SendHalf> CallWriter<S> {
 
     /// Queues the StreamEnd frame, which completes this direction of the call.
     pub(crate) fn put_end(&mut self, trailers: &Metadata) {
-        self.put(FrameType::StreamEnd, None, false, |out| {
+        self.put(FrameType::StreamEnd, |out| {
             if !trailers.is_empty() {
                 ResponseHead::encode(&Metadata::new(), trailers, out);
             }
@@ -304,7 +299,7 @@ impl<S: SendHalf> CallWriter<S> {
         let split = StatusHead::has_long_details(status, sizes)
             .then(|| StatusHead::split_details(status, &[], sizes))
             .flatten();
-        self.put(FrameType::Error, None, false, |out| match &split {
+        self.put(FrameType::Error, |out| match &split {
             Some((status, _)) => {
                 StatusHead::encode_within(status, sizes, out);
                 StatusHead::announce_details(out);
@@ -328,10 +323,6 @@ impl<S: SendHalf> CallWriter<S> {
     /// Resolves when the peer has acknowledged all data, has stopped the stream, or the connection is lost.
     pub(crate) fn stopped(&mut self) -> impl Future<Output = ()> + Send + 'static {
         self.half.stopped()
-    }
-
-    pub(crate) fn codec(&self) -> Codec {
-        self.codec
     }
 
     /// Queues the batch of small messages as one StreamData frame.
@@ -394,7 +385,6 @@ pub(crate) fn put_frame(
     out: &mut BytesMut,
     kind: FrameType,
     codec: Option<Codec>,
-    oneway: bool,
     id: RequestId,
     fill: impl FnOnce(&mut BytesMut),
 ) {
@@ -405,7 +395,7 @@ pub(crate) fn put_frame(
     let header = Header {
         kind,
         codec,
-        oneway,
+        oneway: false,
         payload_bytes,
         id,
     };

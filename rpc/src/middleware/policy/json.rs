@@ -203,12 +203,14 @@ impl Field {
         }
     }
 
+    fn text_or(&self, default: &'static str) -> Option<&str> {
+        self.value
+            .as_str()
+            .or_else(|| (!self.is_set()).then_some(default))
+    }
+
     fn name(&self) -> Result<&str> {
-        let name = if self.is_set() {
-            self.value.as_str()
-        } else {
-            Some("")
-        };
+        let name = self.text_or("");
         name.filter(|it| !it.contains(|it: char| "/*".contains(it) || it.is_whitespace()))
             .ok_or_else(|| self.expected("a name without `/`, `*` or spaces"))
     }
@@ -240,12 +242,8 @@ impl Field {
                 seconds.parse().ok().filter(|it| *it <= MAX_SECONDS)?,
             ))
         };
-        let text = if self.is_set() {
-            self.value.as_str()
-        } else {
-            Some("0s")
-        };
-        text.and_then(parse)
+        self.text_or("0s")
+            .and_then(parse)
             .ok_or_else(|| self.expected("seconds, such as \"1.5s\""))
     }
 

@@ -192,7 +192,7 @@ impl<F: Future> Future for Hosted<F> {
             return Poll::Pending;
         }
         task.process
-            .execute(|| future.poll(&mut Context::from_waker(&task.to_waker())))
+            .execute(|| future.poll(&mut Context::from_waker(&Arc::clone(task).into())))
     }
 }
 

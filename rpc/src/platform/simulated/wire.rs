@@ -18,8 +18,7 @@ use bytes::Bytes;
 use tokio::{sync::Notify, time::Instant};
 
 use super::world::Process;
-use crate::platform::lock;
-use crate::platform::random_u64;
+use crate::platform::{lock, random_u64, until};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protocol {
@@ -204,12 +203,8 @@ impl Socket {
     }
 
     pub(super) async fn until<T>(&self, mut check: impl FnMut(&mut End) -> Option<T>) -> T {
-        loop {
-            if let Some(value) = check(&mut self.lock().ends[self.side]) {
-                return value;
-            }
-            self.wire.changed[self.side].notified().await;
-        }
+        let changed = &self.wire.changed[self.side];
+        until(changed, || check(&mut self.lock().ends[self.side])).await
     }
 
     /// Ends this side without a word to the peer. Returns whether it was open.

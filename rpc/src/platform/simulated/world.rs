@@ -12,7 +12,7 @@ use std::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
-    task::{Context, Wake, Waker},
+    task::{Context, Wake},
     time::Duration,
 };
 
@@ -345,12 +345,6 @@ pub(super) struct Task {
     pub(super) waker: AtomicWaker,
     pub(super) abort: OnceLock<AbortHandle>,
     pub(super) is_woken: AtomicBool,
-}
-
-impl Task {
-    pub(super) fn to_waker(self: &Arc<Self>) -> Waker {
-        Arc::clone(self).into()
-    }
 }
 
 impl Wake for Task {

@@ -1,6 +1,6 @@
 //! [`Recipient`]: the one for whom a serde value is read, which decides what the reader may leave out or fill in.
 
-use std::cell::Cell;
+use std::{cell::Cell, mem::DropGuard};
 
 use super::meter::{Checkpoint, watch_untyped};
 use crate::proto::{DecodeError, record::Absent};
@@ -28,16 +28,7 @@ impl Recipient {
     /// Runs `decode`, in which serde values are read for this recipient.
     #[inline(always)]
     pub fn decodes<T>(self, decode: impl FnOnce() -> T) -> T {
-        struct Restore(Recipient);
-
-        impl Drop for Restore {
-            #[inline]
-            fn drop(&mut self) {
-                CURRENT.set(self.0);
-            }
-        }
-
-        let _restore = Restore(CURRENT.replace(self));
+        let _restore = DropGuard::new(CURRENT.replace(self), |outer| CURRENT.set(outer));
         decode()
     }
 

@@ -10,7 +10,9 @@ use prost_types::field_descriptor_proto::Type;
 use super::{
     allowed::{Allowed, Gap},
     model::{Declaration, Form, Member, Name, Numbering, Outline},
-    rules::{Cardinality, Change, Chosen, Counterpart, FieldKind, Nature, ValueKind, type_name},
+    rules::{
+        Cardinality, Change, Chosen, Counterpart, FieldKind, Nature, ValueKind, is_key, type_name,
+    },
     spelling::spellings,
 };
 
@@ -428,10 +430,7 @@ impl<'a> Pair<'a> {
         for side in [0, 1] {
             if let (Cardinality::List, Cardinality::Map(key)) =
                 (kinds[side].cardinality, kinds[1 - side].cardinality)
-                && matches!(
-                    key.proto,
-                    Type::Bytes | Type::Message | Type::Enum | Type::Float | Type::Double
-                )
+                && !is_key(key.proto)
                 && kinds[side].value.proto == Type::Message
                 && let entry = &self.outlines[side].types[kinds[side].value.declaration]
                 && entry.follows_protobuf()

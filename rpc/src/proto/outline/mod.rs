@@ -19,7 +19,7 @@ pub(crate) use compare::{compare, conflict};
 pub(crate) use encoding::NAMED_BYTES;
 pub(crate) use encoding::{Encoded, MAX_OUTLINE_BYTES, identify};
 pub(crate) use model::{Declaration, Form, Member, Name, Numbering, Outline};
-pub(crate) use rules::Nature;
 pub use rules::{Cardinality, Change, Counterpart, FieldKind, ValueKind, type_name};
+pub(crate) use rules::{Nature, is_key};
 pub(crate) use spelling::without_prefix;
 pub(crate) use surplus::Surplus;

@@ -369,6 +369,14 @@ pub const fn type_name(of: Type) -> &'static str {
     }
 }
 
+/// Returns whether protobuf allows this type as the key of a `map`.
+pub(crate) const fn is_key(of: Type) -> bool {
+    !matches!(
+        of,
+        Type::Bytes | Type::Double | Type::Enum | Type::Float | Type::Message
+    )
+}
+
 /// Returns the wire format of a type.
 const fn wire(of: Type) -> &'static str {
     match of {

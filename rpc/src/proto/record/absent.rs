@@ -1,6 +1,6 @@
 //! [`Absent`]: the fields of a record that may be missing while the record is a part of a serde value.
 
-use std::cell::Cell;
+use std::{cell::Cell, mem::DropGuard};
 
 use bytes::Bytes;
 use serde::{
@@ -30,16 +30,7 @@ impl Absent {
     /// Runs `read`, in which these fields may be missing. Also returns the next level that would have filled in a further field.
     #[inline]
     pub(crate) fn allow<T>(self, read: impl FnOnce() -> T) -> (T, Option<Self>) {
-        struct Restore((Absent, Option<Absent>));
-
-        impl Drop for Restore {
-            #[inline]
-            fn drop(&mut self) {
-                LEVELS.set(self.0);
-            }
-        }
-
-        let _restore = Restore(LEVELS.replace((self, None)));
+        let _restore = DropGuard::new(LEVELS.replace((self, None)), |outer| LEVELS.set(outer));
         (read(), LEVELS.get().1)
     }
 

@@ -24,9 +24,8 @@ pub(crate) fn write_struct<M: Record<0>, S: Serializer>(record: &M, out: S) -> W
         let out = out.serialize_tuple_struct(M::LAYOUT.name, M::LAYOUT.fields.len())?;
         return write_fields(record, Tuple(out));
     }
-    let mut sink = Cursor::of_struct(out, M::LAYOUT)?;
-    record.emit(&mut sink);
-    sink.end()
+    let out = out.serialize_struct(M::LAYOUT.name, M::LAYOUT.fields.len())?;
+    write_fields(record, out)
 }
 
 /// Writes the variant with this position and name.
@@ -53,7 +52,10 @@ fn write_fields<const N: u32, M: Record<N>, S: SerializeStruct>(
 ) -> Result<S::Ok, S::Error> {
     let mut sink = Cursor::new(out, M::LAYOUT);
     record.emit(&mut sink);
-    sink.end()
+    match sink.error {
+        Some(error) => Err(error),
+        None => sink.format.end(),
+    }
 }
 
 /// Reads a struct.
@@ -113,25 +115,6 @@ impl<F, E> Cursor<F, E> {
         self.error
             .is_none()
             .then_some(self.layout.name_at(self.position - 1))
-    }
-}
-
-impl<S: SerializeStruct> Cursor<S, S::Error> {
-    #[inline]
-    fn of_struct<O: Serializer<SerializeStruct = S>>(
-        out: O,
-        layout: &'static Layout,
-    ) -> Result<Self, O::Error> {
-        let out = out.serialize_struct(layout.name, layout.fields.len())?;
-        Ok(Self::new(out, layout))
-    }
-
-    #[inline]
-    fn end(self) -> Result<S::Ok, S::Error> {
-        match self.error {
-            Some(error) => Err(error),
-            None => self.format.end(),
-        }
     }
 }
 

@@ -24,7 +24,7 @@ use super::{
         ValueType, Variant,
     },
 };
-use crate::proto::outline::{ALWAYS_SET, FROM_RUST};
+use crate::proto::outline::{ALWAYS_SET, FROM_RUST, is_key};
 
 /// Description of a service.
 #[derive(Clone, Debug)]
@@ -205,13 +205,11 @@ struct File<'a> {
 impl File<'_> {
     fn claim(&mut self, name: &str, what: impl Into<String>) -> Result<(), SchemaError> {
         let what = what.into();
-        match self.symbols.get(name) {
-            Some(first) => Err(SchemaError::clash(name, first, &what)),
-            None => {
-                self.symbols.insert(name.to_owned(), what);
-                Ok(())
-            }
+        if let Some(first) = self.symbols.get(name) {
+            return Err(SchemaError::clash(name, first, &what));
         }
+        self.symbols.insert(name.to_owned(), what);
+        Ok(())
     }
 
     fn service(
@@ -360,10 +358,7 @@ impl File<'_> {
         let messages = &mut self.out.message_type;
         let known = messages.iter().position(|known| known.name() == message);
         known.unwrap_or_else(|| {
-            messages.push(DescriptorProto {
-                name: Some(message.to_owned()),
-                ..DescriptorProto::default()
-            });
+            messages.push(empty_message(message));
             messages.len() - 1
         })
     }
@@ -377,10 +372,7 @@ impl File<'_> {
         name: &str,
         fields: &[Field],
     ) -> DescriptorProto {
-        let mut out = DescriptorProto {
-            name: Some(name.to_owned()),
-            ..DescriptorProto::default()
-        };
+        let mut out = empty_message(name);
         for (field, at) in fields.iter().zip(0..) {
             let number = field.info.tag as i32;
             self.comment_below(
@@ -447,14 +439,11 @@ impl File<'_> {
         oneof: &str,
         variants: &[Variant],
     ) -> DescriptorProto {
-        let mut out = DescriptorProto {
-            name: Some(name.to_owned()),
-            oneof_decl: vec![OneofDescriptorProto {
-                name: Some(oneof.to_owned()),
-                options: None,
-            }],
-            ..DescriptorProto::default()
-        };
+        let mut out = empty_message(name);
+        out.oneof_decl.push(OneofDescriptorProto {
+            name: Some(oneof.to_owned()),
+            options: None,
+        });
         for (variant, at) in variants.iter().zip(0..) {
             let info = variant.info;
             let docs = with_allowed(info.docs, (entry, 0), info.tag as i32);
@@ -565,10 +554,7 @@ impl File<'_> {
                              name a `file_descriptor_set`."
                         ),
                     );
-                    self.out.message_type.push(DescriptorProto {
-                        name: Some(name),
-                        ..DescriptorProto::default()
-                    });
+                    self.out.message_type.push(empty_message(&name));
                 }
             }
         }
@@ -603,12 +589,9 @@ impl File<'_> {
         }
         let comment: String = without_links(docs)
             .lines()
-            .map(|line| {
-                if line.is_empty() {
-                    "\n".to_owned()
-                } else {
-                    format!(" {line}\n")
-                }
+            .map(|line| match line {
+                "" => "\n".to_owned(),
+                line => format!(" {line}\n"),
             })
             .collect();
         self.locations.push(Location {
@@ -673,14 +656,6 @@ fn reserving(message: DescriptorProto, reserved: Reserved) -> DescriptorProto {
     }
 }
 
-/// Returns whether protobuf allows this type as the key of a `map`.
-const fn is_key(of: Type) -> bool {
-    !matches!(
-        of,
-        Type::Bytes | Type::Double | Type::Enum | Type::Float | Type::Message
-    )
-}
-
 /// Returns the value 0 that proto3 requires, for an enum that has none.
 fn zero(of: &str, numbers: &[NumberInfo]) -> Option<EnumValueDescriptorProto> {
     if numbers.iter().any(|it| it.number == 0) {
@@ -702,6 +677,13 @@ fn zero(of: &str, numbers: &[NumberInfo]) -> Option<EnumValueDescriptorProto> {
         number: Some(0),
         options: None,
     })
+}
+
+fn empty_message(name: &str) -> DescriptorProto {
+    DescriptorProto {
+        name: Some(name.to_owned()),
+        ..DescriptorProto::default()
+    }
 }
 
 fn deprecated_field(is: bool) -> Option<FieldOptions> {

@@ -73,18 +73,10 @@ impl DescriptorSet {
     /// selected.
     pub(super) fn message(&self, rust_path: &str) -> Result<(String, &str), SchemaError> {
         let path: Vec<String> = rust_path.split("::").map(normalize).collect();
-        let mut best: Vec<(&MessageEntry, usize)> = Vec::new();
-        for declared in &self.messages {
-            let Some(parts) = declared.matching_parts(&path) else {
-                continue;
-            };
-            if best.first().is_none_or(|(_, most)| parts > *most) {
-                best.clear();
-            }
-            if best.first().is_none_or(|(_, most)| parts == *most) {
-                best.push((declared, parts));
-            }
-        }
+        let matching = |declared| Some((declared, MessageEntry::matching_parts(declared, &path)?));
+        let mut best = Vec::from_iter(self.messages.iter().filter_map(matching));
+        let most = best.iter().map(|(_, parts)| *parts).max();
+        best.retain(|(_, parts)| Some(*parts) == most);
         match best.as_slice() {
             [(declared, _)] => Ok((declared.full_name(), self.files[declared.file].name())),
             [] => Err(SchemaError::descriptor_set(

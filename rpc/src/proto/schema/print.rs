@@ -12,6 +12,7 @@ use prost_types::{
 use super::descriptor::{
     ENUM, ENUM_VALUE, FIELD, MESSAGE, METHOD, NESTED, NESTED_ENUM, SERVICE, SYNTAX,
 };
+use crate::proto::outline::type_name;
 
 /// Returns the text of a proto3 file from its descriptor.
 #[must_use]
@@ -231,21 +232,6 @@ impl Printer<'_> {
 
     fn field_type(&self, message: &DescriptorProto, field: &FieldDescriptorProto) -> String {
         match field.r#type() {
-            Type::Double => "double".to_owned(),
-            Type::Float => "float".to_owned(),
-            Type::Int64 => "int64".to_owned(),
-            Type::Uint64 => "uint64".to_owned(),
-            Type::Int32 => "int32".to_owned(),
-            Type::Fixed64 => "fixed64".to_owned(),
-            Type::Fixed32 => "fixed32".to_owned(),
-            Type::Bool => "bool".to_owned(),
-            Type::String => "string".to_owned(),
-            Type::Bytes => "bytes".to_owned(),
-            Type::Uint32 => "uint32".to_owned(),
-            Type::Sfixed32 => "sfixed32".to_owned(),
-            Type::Sfixed64 => "sfixed64".to_owned(),
-            Type::Sint32 => "sint32".to_owned(),
-            Type::Sint64 => "sint64".to_owned(),
             Type::Group | Type::Message | Type::Enum => {
                 let is_nested = |name: &str| {
                     message.nested_type.iter().any(|it| it.name() == name)
@@ -253,6 +239,7 @@ impl Printer<'_> {
                 };
                 self.type_name(field.type_name(), is_nested)
             }
+            scalar => type_name(scalar).to_owned(),
         }
     }
 

@@ -363,11 +363,8 @@ impl ValueType {
 
     const fn named(proto: Type, place: usize) -> Self {
         Self {
-            proto,
             of: Of::Named(place),
-            nature: Nature::Checked,
-            is_in_set: false,
-            is_option: false,
+            ..Self::scalar(proto, "")
         }
     }
 }
@@ -387,6 +384,18 @@ pub(super) struct TypeEntry {
 }
 
 impl TypeEntry {
+    fn new(name: String, rust: Cow<'static, str>, docs: Cow<'static, str>, body: Body) -> Self {
+        Self {
+            name,
+            rust,
+            docs,
+            reserved: Reserved::NOTHING,
+            deprecated: false,
+            notes: &[],
+            body,
+        }
+    }
+
     /// Returns whether this is the message that holds a list, a map or an `Option` where protobuf allows only a single value.
     pub(super) fn is_wrapper(&self) -> bool {
         self.rust == WRAPPER
@@ -580,16 +589,8 @@ impl Schema {
 
     /// Declares a request or response that is a field instead of a message. `T` stands for the whole request or response.
     pub(crate) fn single<T: 'static>(&mut self, field: FieldType) -> String {
-        self.last = match self.places.get(&TypeId::of::<T>()) {
-            Some(&place) => place,
-            None => self.add(
-                identity::<T>(),
-                type_name::<T>().to_owned(),
-                "",
-                Body::Single(field),
-            ),
-        };
-        self.types[self.last].name.clone()
+        let place = self.find_or_add::<T>(type_name::<T>().to_owned(), Body::Single(field));
+        self.types[place].name.clone()
     }
 
     /// Declares the message that holds a field where protobuf allows only a single value.
@@ -615,15 +616,9 @@ impl Schema {
         };
         self.last = self.types.iter().position(is_same).unwrap_or_else(|| {
             let info = FieldInfo::new(field, "", 1, |_| unreachable!("its type is known"));
-            self.types.push(TypeEntry {
-                name,
-                rust: WRAPPER.into(),
-                docs: "".into(),
-                reserved: Reserved::NOTHING,
-                deprecated: false,
-                notes: &[],
-                body: Body::Message(vec![Field { info, of }]),
-            });
+            let body = Body::Message(vec![Field { info, of }]);
+            let entry = TypeEntry::new(name, WRAPPER.into(), "".into(), body);
+            self.types.push(entry);
             self.types.len() - 1
         });
         ValueType::named(Type::Message, self.last)
@@ -651,18 +646,11 @@ impl Schema {
         };
         let (field, docs) = field;
         let full_name = self.full_name(name);
-        self.types.push(TypeEntry {
-            name: full_name.clone(),
-            docs: format!("{}{}.", what[..1].to_uppercase(), &what[1..]).into(),
-            rust: what.into(),
-            reserved: Reserved::NOTHING,
-            deprecated: false,
-            notes: &[],
-            body: Body::Message(Vec::from_iter(of.map(|of| Field {
-                info: FieldInfo::new(field, docs, 1, |_| unreachable!("its type is known")),
-                of,
-            }))),
-        });
+        let info = FieldInfo::new(field, docs, 1, |_| unreachable!("its type is known"));
+        let body = Body::Message(Vec::from_iter(of.map(|of| Field { info, of })));
+        let docs = format!("{}{}.", what[..1].to_uppercase(), &what[1..]);
+        let entry = TypeEntry::new(full_name.clone(), what.into(), docs.into(), body);
+        self.types.push(entry);
         full_name
     }
 
@@ -715,31 +703,28 @@ impl Schema {
         if path.starts_with("prost_types::") {
             return self.well_known::<T>(name);
         }
-        match self
-            .descriptors
-            .as_ref()
-            .map(|descriptors| descriptors.message(path))
-        {
-            None => self.external::<T>(name.to_owned(), None),
-            Some(Ok((name, file))) => {
-                let file = file.to_owned();
-                self.external::<T>(name, Some(file))
-            }
+        let found = self.descriptors.as_ref().map(|it| it.message(path));
+        let (name, import) = match found {
+            None => (name.to_owned(), None),
+            Some(Ok((name, file))) => (name, Some(file.to_owned())),
             Some(Err(error)) => {
                 self.missing.get_or_insert(error);
-                self.external::<T>(name.to_owned(), None)
+                (name.to_owned(), None)
             }
-        }
+        };
+        self.external::<T>(name, import)
     }
 
     /// Declares a type from another file.
     fn external<T: 'static>(&mut self, name: String, import: Option<String>) -> ValueType {
-        let place = match self.places.get(&TypeId::of::<T>()) {
-            Some(&place) => place,
-            None => self.add(identity::<T>(), name, "", Body::External { import }),
-        };
-        self.last = place;
+        let place = self.find_or_add::<T>(name, Body::External { import });
         ValueType::named(Type::Message, place)
+    }
+
+    fn find_or_add<T: 'static>(&mut self, name: String, body: Body) -> usize {
+        let known = self.places.get(&TypeId::of::<T>()).copied();
+        self.last = known.unwrap_or_else(|| self.add(identity::<T>(), name, "", body));
+        self.last
     }
 
     fn add(
@@ -750,15 +735,8 @@ impl Schema {
         body: Body,
     ) -> usize {
         let place = self.types.len();
-        self.types.push(TypeEntry {
-            name,
-            rust: rust.into(),
-            docs: docs.into(),
-            reserved: Reserved::NOTHING,
-            deprecated: false,
-            notes: &[],
-            body,
-        });
+        let entry = TypeEntry::new(name, rust.into(), docs.into(), body);
+        self.types.push(entry);
         self.places.insert(id, place);
         place
     }

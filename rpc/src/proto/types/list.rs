@@ -148,7 +148,7 @@ impl<T: Value> Value for Vec<T> {
         if T::IS_BYTE {
             return input.deserialize_byte_buf(BytesVisitor).map(of_bytes);
         }
-        deserialize_list::<Sent<Present, T>, _>(input)
+        deserialize_list::<Present, T, _>(input)
     }
 }
 
@@ -243,7 +243,7 @@ macro_rules! list {
     };
 }
 
-list!(VecDeque<T>, [T: Value], extend_deque, |it| deserialize_list::<Sent<Present, T>, _>(it).map(VecDeque::from));
+list!(VecDeque<T>, [T: Value], extend_deque, |it| deserialize_list::<Present, T, _>(it).map(VecDeque::from));
 list!(HashSet<T, H>, [T: Value + Eq + Hash, H: BuildHasher + Default + Send + 'static], extend_set, deserialize_set, in_set);
 list!(BTreeSet<T>, [T: Value + Ord], extend_set, deserialize_set, in_set);
 
@@ -347,9 +347,7 @@ where
 {
     if is_own::<D::Error>() && size_of::<T>() > 0 {
         // In postcard, a list equals a map with empty values, for which the right memory is charged.
-        return deserialize_map::<S, Sent<Present, T>, Sent<Present, ()>, _>(deserializer, || {
-            Ok(())
-        });
+        return deserialize_map::<S, T, Present, (), _>(deserializer, || Ok(()));
     }
-    deserialize_list::<Sent<Present, T>, _>(deserializer).map(S::from_iter)
+    deserialize_list::<Present, T, _>(deserializer).map(S::from_iter)
 }

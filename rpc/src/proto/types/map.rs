@@ -67,7 +67,7 @@ macro_rules! map {
             }
 
             fn read<'de, D: Deserializer<'de>>(input: D) -> Result<$map, D::Error> {
-                deserialize_map::<$map, Sent<Present, K>, Sent<V, T>, _>(input, || check_repeated_key(K::WIRE, K::value_type))
+                deserialize_map::<$map, K, V, T, _>(input, || check_repeated_key(K::WIRE, K::value_type))
             }
         }
     };

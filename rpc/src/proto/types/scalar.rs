@@ -156,10 +156,8 @@ fn too_wide(number: &dyn std::fmt::Display, of: &str) -> DecodeError {
 
 macro_rules! delimited {
     ($type:ty, $proto:ident, $rust:literal,
-        is_default($this:ident) $is_default:expr,
         as_slice($value:ident) $as_slice:expr,
         take($input:ident) $take:expr,
-        absent() $absent:expr,
         serialize($ser_value:ident, $serializer:ident) $serialize:expr,
         deserialize($deserializer:ident) $deserialize:expr) => {
         impl Value for $type {
@@ -167,8 +165,7 @@ macro_rules! delimited {
 
             #[inline]
             fn is_default(&self) -> bool {
-                let $this = self;
-                $is_default
+                self.is_empty()
             }
 
             #[inline]
@@ -190,7 +187,7 @@ macro_rules! delimited {
 
             #[inline]
             fn absent(_: &mut Input<'_>) -> Result<Self, DecodeError> {
-                Ok($absent)
+                Ok(Self::new())
             }
 
             fn value_type(_: &mut Schema) -> ValueType {
@@ -212,21 +209,17 @@ macro_rules! delimited {
 }
 
 delimited!(String, String, "String",
-    is_default(this) this.is_empty(),
     as_slice(value) value.as_bytes(),
     take(input) {
         let text = input.str()?;
         input.budget().charge(text.len())?;
         Ok(text.to_owned())
     },
-    absent() Self::new(),
     serialize(value, serializer) serializer.serialize_str(value),
     deserialize(deserializer) Deserialize::deserialize(deserializer));
 delimited!(Bytes, Bytes, "bytes",
-    is_default(this) this.is_empty(),
     as_slice(value) value,
     take(input) input.bytes(),
-    absent() Self::new(),
     serialize(value, serializer) serializer.serialize_bytes(value),
     deserialize(deserializer) deserializer.deserialize_newtype_struct(SLICED, SliceVisitor));
 

@@ -22,6 +22,15 @@ struct Parts {
 }
 
 impl Parts {
+    /// Carries whole seconds out of `nanos`, so that the nanoseconds are not negative. Keeps both parts if the seconds overflow.
+    fn carried(seconds: i64, nanos: i32) -> Self {
+        let parts = Self { seconds, nanos };
+        parts.normalized().map_or(parts, |(seconds, nanos)| Self {
+            seconds,
+            nanos: nanos as i32,
+        })
+    }
+
     fn put(self, out: &mut Output<'_>) {
         out.nested(|out| {
             if self.seconds != 0 {
@@ -101,17 +110,7 @@ impl From<SystemTime> for Parts {
             Ok(after) => after.into(),
             Err(error) => {
                 let before = Self::from(error.duration());
-                if before.nanos == 0 {
-                    Self {
-                        seconds: -before.seconds,
-                        nanos: 0,
-                    }
-                } else {
-                    Self {
-                        seconds: -before.seconds - 1,
-                        nanos: 1_000_000_000 - before.nanos,
-                    }
-                }
+                Self::carried(-before.seconds, -before.nanos)
             }
         }
     }
@@ -214,11 +213,7 @@ pub(crate) struct UnixTime(pub(crate) i64, pub(crate) i32);
 #[cfg(any(feature = "chrono", feature = "jiff"))]
 impl From<UnixTime> for Parts {
     fn from(UnixTime(seconds, nanos): UnixTime) -> Self {
-        let parts = Self { seconds, nanos };
-        parts.normalized().map_or(parts, |(seconds, nanos)| Self {
-            seconds,
-            nanos: nanos as i32,
-        })
+        Self::carried(seconds, nanos)
     }
 }
 

@@ -28,14 +28,10 @@ struct ServiceSection {
 
 impl MigrationSection {
     pub(super) fn strategy(self) -> Result<MigrationStrategy, ConfigError> {
-        let Self {
-            carry,
-            prefer,
-            services,
-        } = self;
+        let (carry, prefer) = (self.carry, self.prefer);
         let mut strategy =
             MigrationStrategy::new(ServiceSection { carry, prefer }.carry("migration")?);
-        for (name, service) in services {
+        for (name, service) in self.services {
             let carry = service.carry(&format!("migration.services.{name:?}"))?;
             strategy = strategy.service(name, carry);
         }

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -150,10 +150,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
             to,
             retry_at: Instant::now() + REDIRECT_INTERVAL,
         };
-        let mut all = self
-            .redirects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.write_redirects();
         // The callers of a relay choose the names, which could fill the memory.
         if method.descriptor().is_none() && all.len() >= MAX_REDIRECTS && !all.contains_key(name) {
             return;
@@ -173,10 +170,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
     /// Records that a side accepts a service again that it had redirected.
     pub(super) fn redirect_ended(&self, method: &Method, by: Transport) {
         let name = service_of(method);
-        let mut all = self
-            .redirects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.write_redirects();
         let was_moved = all.get(name).is_some_and(|redirect| redirect.to != by);
         if was_moved {
             all.remove(name);
@@ -273,10 +267,7 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
         }
         drop(all);
         // Only one call tries the preferred side. Other calls follow the redirect until that call is answered.
-        let mut all = self
-            .redirects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.write_redirects();
         let redirect = all.get_mut(service)?;
         if now < redirect.retry_at {
             return Some(Ok(redirect.to));
@@ -302,6 +293,11 @@ impl<I: Dispatch, G: Dispatch> ChannelState<I, G> {
                 has_waited = true;
             }
         }
+    }
+
+    fn write_redirects(&self) -> RwLockWriteGuard<'_, HashMap<Box<str>, Redirect>> {
+        let all = self.redirects.write();
+        all.unwrap_or_else(PoisonError::into_inner)
     }
 
     fn default_prefer(&self) -> Prefer {
@@ -370,11 +366,8 @@ impl Plan {
     fn of(switch: &Switch) -> Self {
         let mut bits = switch.epoch() << EPOCH_SHIFT;
         for prefer in [Prefer::Iroh, Prefer::Grpc, Prefer::Adaptive] {
-            let code = match switch.route(prefer, false) {
-                None => 0,
-                Some(Transport::Iroh) => 1,
-                Some(Transport::Grpc) => 2,
-            };
+            let route = switch.route(prefer, false);
+            let code = route.map_or(0, |it| it.index() as u64 + 1);
             bits |= code << Self::shift(prefer);
         }
         Self(bits)
@@ -393,11 +386,7 @@ impl Plan {
     }
 
     const fn shift(prefer: Prefer) -> u32 {
-        match prefer {
-            Prefer::Iroh => 0,
-            Prefer::Grpc => 2,
-            Prefer::Adaptive => 4,
-        }
+        2 * prefer as u32
     }
 }
 

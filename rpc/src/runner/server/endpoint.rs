@@ -4,7 +4,7 @@ use std::{
     fmt,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{Mutex, OnceLock},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use iroh::{Endpoint, EndpointId, SecretKey, address_lookup::AddressLookupBuilder
 
 use super::key::load_or_create_key;
 use crate::{
-    platform::{IS_BROWSER, sleep, with_sockets},
+    platform::{IS_BROWSER, lock, sleep, with_sockets},
     status::{Result, Status},
     transport::iroh::{Builder, NetworkConfig, Reach, explain_bind},
 };
@@ -69,8 +69,7 @@ impl Lookups {
 
     pub(crate) fn add_to(&self, endpoint: &Endpoint) -> Result<()> {
         let builders = self.builders.iter();
-        let mut builders =
-            builders.filter_map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let mut builders = builders.filter_map(|it| lock(it).take());
         self.added
             .get_or_init(|| builders.try_for_each(|add| add(endpoint)))
             .clone()

@@ -40,10 +40,7 @@ impl Members {
         Arc::new(Self {
             has_offer: settings.has_offer(),
             settings,
-            #[cfg(feature = "iroh")]
-            iroh: OnceCell::new(),
-            #[cfg(feature = "grpc")]
-            grpc: Default::default(),
+            ..Self::default()
         })
     }
 

@@ -55,7 +55,7 @@ mod dispatch {
 
 /// The standard library, with the synchronization of shuttle.
 mod scheduled {
-    pub(crate) use std::{collections, fmt, future, mem, ops, pin, task, time};
+    pub(crate) use std::{collections, future, mem, ops, pin, task, time};
 
     pub(crate) mod sync {
         pub(crate) use std::sync::{Arc, OnceLock, PoisonError, TryLockError, Weak};

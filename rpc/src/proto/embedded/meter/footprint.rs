@@ -267,13 +267,12 @@ impl List {
         let size = Size::of(element);
         if let Some((name, address)) = size.anchor {
             let last = self.last.replace((self.count, name, address));
+            let last = last.filter(|it| it.1 == name);
             let gap = last
-                .filter(|it| it.1 == name)
                 .map(|it| it.2.abs_diff(address))
                 .filter(|bytes| (1..=MAX_STRIDE_BYTES).contains(bytes));
             self.nearest_bytes = self.nearest_bytes.into_iter().chain(gap).min();
             let distance = last
-                .filter(|(_, of, _)| *of == name)
                 .and_then(|(index, _, before)| {
                     Some(address.checked_sub(before)? / (self.count - index))
                 })
