@@ -433,8 +433,8 @@ impl Node {
                 keys,
                 settings: PageSettings::of(&loaded)?,
             };
-            let bound = site.serve(address).await;
-            bound.map_err(|error| format!("node.metrics = {address}: {error}"))?;
+            let bound = site.serve(address, &running);
+            bound.map_err(|status| format!("node.metrics = {address}: {}", status.message()))?;
         }
         record_start(&events, &config, file);
         let mut tasks = JoinSet::new();

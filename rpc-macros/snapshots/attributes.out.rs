@@ -86,6 +86,12 @@ const _: () = {
         ],
     );
     impl __of_Attributes::AttributesService {
+        ///The path of `settings`, for rules and call policies.
+        pub const SETTINGS: &'static ::core::primitive::str = "/demo.v1.Everything/Renamed";
+        ///The path of `tagged`, for rules and call policies.
+        pub const TAGGED: &'static ::core::primitive::str = "/demo.v1.Everything/Tagged";
+        ///The path of `one_tagged`, for rules and call policies.
+        pub const ONE_TAGGED: &'static ::core::primitive::str = "/demo.v1.Everything/OneTagged";
         ///Returns the static description of the service: its names, messages and settings.
         pub(crate) fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

@@ -53,6 +53,14 @@ const _: () = {
         ],
     );
     impl __of_Conditional::ConditionalService {
+        ///The path of `first`, for rules and call policies.
+        pub const FIRST: &'static ::core::primitive::str = "/Conditional/First";
+        #[cfg(feature = "extra")]
+        #[cfg(unix)]
+        ///The path of `extra`, for rules and call policies.
+        pub const EXTRA: &'static ::core::primitive::str = "/Conditional/Extra";
+        ///The path of `last`, for rules and call policies.
+        pub const LAST: &'static ::core::primitive::str = "/Conditional/Last";
         ///Returns the static description of the service: its names, messages and settings.
         fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

@@ -78,6 +78,16 @@ const _: () = {
         ],
     );
     impl __of_Greeter::GreeterService {
+        ///The path of `greet`, for rules and call policies.
+        pub const GREET: &'static ::core::primitive::str = "/demo.v1.Greeter/Greet";
+        ///The path of `follow`, for rules and call policies.
+        pub const FOLLOW: &'static ::core::primitive::str = "/demo.v1.Greeter/Follow";
+        ///The path of `collect`, for rules and call policies.
+        pub const COLLECT: &'static ::core::primitive::str = "/demo.v1.Greeter/Collect";
+        ///The path of `chat`, for rules and call policies.
+        pub const CHAT: &'static ::core::primitive::str = "/demo.v1.Greeter/Chat";
+        ///The path of `note`, for rules and call policies.
+        pub const NOTE: &'static ::core::primitive::str = "/demo.v1.Greeter/Note";
         ///Returns the static description of the service: its names, messages and settings.
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             &__SERVICE

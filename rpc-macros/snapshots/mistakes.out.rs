@@ -22,6 +22,9 @@ use ::blixard_rpc::ConnectClient as _;
 const _: () = {
     use ::blixard_rpc::codegen as __rpc;
     impl __of_Mistakes::MistakesService {
+        pub const BORROWED: &'static ::core::primitive::str = "";
+        pub const GENERIC: &'static ::core::primitive::str = "";
+        pub const RIGHT: &'static ::core::primitive::str = "";
         pub fn descriptor() -> &'static __rpc::ServiceDescriptor {
             ::core::unreachable!()
         }

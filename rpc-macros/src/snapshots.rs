@@ -96,7 +96,7 @@ fn expansions_are_as_reviewed() {
     assert!(cases >= 5, "only {cases} snapshots found");
 }
 
-/// Limits the size of the generated code: about 60 lines for each trait, and 12 lines for each method.
+/// Limits the size of the generated code: about 60 lines for each trait, and 14 lines for each method.
 #[test]
 fn expansions_are_short() {
     for name in ["greeter", "empty"] {
@@ -115,7 +115,7 @@ fn expansions_are_short() {
             })
             .map(|item| print(quote::quote!(#item)).lines().count())
             .sum::<usize>();
-        let budget = 62 + 12 * methods;
+        let budget = 62 + 14 * methods;
         assert!(
             added <= budget,
             "the expansion of {name} adds {added} lines, {budget} are allowed"

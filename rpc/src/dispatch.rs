@@ -217,6 +217,12 @@ pub trait Layer: Send + Sync + 'static {
         self.layer(inner)
     }
 
+    /// Checks, when a server starts, that the methods exist that this value has read from a file.
+    #[doc(hidden)]
+    fn check_paths(&self, _exists: &dyn Fn(&str) -> bool) -> Result<()> {
+        Ok(())
+    }
+
     /// Wraps the channel on which a server with this layer calls one of its clients.
     #[doc(hidden)]
     fn reverse(&self, channel: Channel) -> Channel {
@@ -225,7 +231,7 @@ pub trait Layer: Send + Sync + 'static {
 }
 
 /// Answers the questions that have passed all authorizers.
-struct Permitted;
+pub(crate) struct Permitted;
 
 impl Dispatch for Permitted {
     async fn dispatch(&self, _: Request) -> Result<Response> {

@@ -13,12 +13,13 @@
 //! | 9. [fleets] | enrolment, login, revocation, inspection, and many agents |
 //! | 10. [groups] | calls to one or all of several servers, and discovery |
 //! | 11. [grpc] | gRPC, TLS and browsers |
-//! | 12. [local] | daemons, child processes and byte streams |
-//! | 13. [other languages](languages) | clients and servers in Python and Node, over iroh |
-//! | 14. [testing] | tests without a network, and mocks |
-//! | 15. [upgrading] | changes of a service while old peers are running |
-//! | 16. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
-//! | 17. [browsers] | generated clients in a web page, with WebAssembly |
+//! | 12. [applications] | web routes, JSON, probes and metrics in one server |
+//! | 13. [local] | daemons, child processes and byte streams |
+//! | 14. [other languages](languages) | clients and servers in Python and Node, over iroh |
+//! | 15. [testing] | tests without a network, and mocks |
+//! | 16. [upgrading] | changes of a service while old peers are running |
+//! | 17. [migrating] | steps for users of tonic and axum; tables for tarpc and irpc |
+//! | 18. [browsers] | generated clients in a web page, with WebAssembly |
 //!
 //! The examples need `tokio` with the features `macros` and `rt-multi-thread`.
 
@@ -54,6 +55,9 @@ pub mod groups {}
 
 #[doc = include_str!("../docs/guide/grpc.md")]
 pub mod grpc {}
+
+#[doc = include_str!("../docs/guide/applications.md")]
+pub mod applications {}
 
 #[doc = include_str!("../docs/guide/local.md")]
 pub mod local {}

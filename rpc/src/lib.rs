@@ -103,7 +103,8 @@
 //! | `grpc-tls` | TLS and mutual TLS for gRPC servers and clients |
 //! | `compression`, `grpc-compression` | gzip and zstd; the second feature also enables `grpc` |
 //! | `grpc-web` | gRPC-Web, for calls from browsers |
-//! | `grpc-connect` | the Connect protocol, for calls with JSON from curl and browsers |
+//! | `grpc-connect` | the Connect protocol, for calls with JSON from curl and browsers; web routes on the same port |
+//! | `monitor` | probes and metrics over HTTP |
 //! | `mdns` | announces and finds servers on the local network |
 //! | `chrono`, `jiff` | times of these crates in messages |
 //! | `config` | configuration of a [`runner`] from a TOML file and environment variables |

@@ -9,6 +9,9 @@ use crate::proto::{self, Describe, MethodInfo, ServiceInfo};
 pub(crate) use crate::size_limits::MAX_MESSAGE_BYTES;
 use crate::size_limits::SizeLimits;
 
+/// The path under which the layers of a router see each request for a [web route](crate::guide::applications). Its headers are the metadata.
+pub const WEB_ROUTES: &str = "/blixard.web.v1.Routes/Request";
+
 /// Number of messages in each direction of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Shape {

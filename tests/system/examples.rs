@@ -55,7 +55,7 @@ fn vm() {
 }
 
 /// Returns a command for the example, or reports that the test is skipped.
-fn example(name: &str) -> Option<Command> {
+pub(crate) fn example(name: &str) -> Option<Command> {
     let built = Path::new(env!("CARGO_BIN_EXE_roamer"));
     let path = built.with_file_name(format!("examples/{name}{EXE_SUFFIX}"));
     if !path.is_file() {

@@ -5,5 +5,6 @@
 mod examples;
 // The tests of the command line share this folder.
 mod foreign;
+mod jobs;
 mod network;
 mod proxies;

@@ -5,10 +5,10 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use hyper::{
+use http::{
     Request,
     header::{ACCEPT_LANGUAGE, HOST, USER_AGENT},
-    http::uri::Authority,
+    uri::Authority,
 };
 use serde::Deserialize;
 

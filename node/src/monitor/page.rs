@@ -1,18 +1,16 @@
-//! HTTP server for `/metrics` and the status page.
+//! Answers `/metrics` and the status page.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
-use blixard_rpc::{BoxFuture, observe::Metrics, status::OneLine};
-use http_body_util::Full;
-use hyper::{
-    Request, Response, StatusCode,
-    body::Bytes,
-    header::{self, HeaderValue},
-    server::conn::http1,
-    service::service_fn,
+use blixard_rpc::{
+    BoxFuture,
+    observe::Metrics,
+    runner::{Monitor, Running},
 };
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
+use http::{
+    Request, Response, StatusCode,
+    header::{self, HeaderValue},
+};
 
 use super::{
     events::Events,
@@ -34,11 +32,13 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub(crate) async fn serve(self, address: SocketAddr) -> std::io::Result<SocketAddr> {
-        let listener = TcpListener::bind(address).await?;
-        let bound = listener.local_addr()?;
-        tokio::spawn(accept(listener, Arc::new(self)));
-        Ok(bound)
+    pub(crate) fn serve(self, address: SocketAddr, beside: &Running) -> blixard_rpc::Result<()> {
+        let site = Arc::new(self);
+        let monitor = Monitor::from(address).pages(move |request| {
+            let site = Arc::clone(&site);
+            async move { answer(&Request::from_parts(request, ()), &site).await }
+        });
+        beside.monitor(monitor).map(drop)
     }
 
     /// Returns the content type and the content at a path.
@@ -63,39 +63,7 @@ impl Site {
     }
 }
 
-async fn accept(listener: TcpListener, site: Arc<Site>) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
-            return;
-        };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                // For example, the process has no free file descriptors.
-                tracing::warn!(error = %OneLine(&error), "a connection for metrics could not be accepted");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
-        let site = Arc::clone(&site);
-        tokio::spawn(async move {
-            let answer = service_fn(move |request| {
-                let site = Arc::clone(&site);
-                async move { Ok::<_, Infallible>(answer(&request, &site).await) }
-            });
-            let connection = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(PATIENCE)
-                .serve_connection(TokioIo::new(stream), answer);
-            // Close connections that are too slow or idle, so that they do not use up the limit.
-            let _ = timeout(LONGEST, connection).await;
-            drop(place);
-        });
-    }
-}
-
-async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
+async fn answer(request: &Request<()>, site: &Site) -> Response<String> {
     let path = request.uri().path();
     let plain = |text: &str| ("text/plain; charset=utf-8", format!("{text}\n"));
     let secret = request
@@ -112,10 +80,10 @@ async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
     } else {
         (
             StatusCode::NOT_FOUND,
-            plain("only / and /metrics are available"),
+            plain("only /, /metrics, /livez and /readyz are available"),
         )
     };
-    let mut response = Response::new(Full::new(Bytes::from(text)));
+    let mut response = Response::new(text);
     *response.status_mut() = status;
     let mut set = |name, value| {
         response
@@ -135,8 +103,3 @@ async fn answer<B>(request: &Request<B>, site: &Site) -> Response<Full<Bytes>> {
 
 const NO_ROLE: &str = "This page needs a role. Open the address that `blixard node page` prints.";
 const FOREIGN_HOST: &str = "the node does not know this host name: use its IP address, or add the name to `hosts` in the section [page] of its configuration";
-const MAX_CONNECTIONS: usize = 16;
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Maximum duration of a connection. Prometheus then opens a new one.
-const LONGEST: Duration = Duration::from_secs(600);
-const PAUSE: Duration = Duration::from_millis(100);

@@ -37,6 +37,13 @@ impl KeyId {
     }
 }
 
+#[cfg(feature = "iroh")]
+impl From<iroh::EndpointId> for KeyId {
+    fn from(key: iroh::EndpointId) -> Self {
+        Self::Ed25519(*key.as_bytes())
+    }
+}
+
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Ed25519(bytes) | Self::Sha256(bytes)) = self;

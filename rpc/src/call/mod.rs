@@ -72,6 +72,8 @@ pub(crate) use payload::{Compressed, encoding};
 pub(crate) use peer::Peer;
 pub(crate) use reroute::{Reroute, RerouteSignal};
 
+#[cfg(feature = "grpc-connect")]
+pub(crate) use request::PROXY_HEADERS;
 pub use request::{Method, Request};
 
 pub use response::Response;

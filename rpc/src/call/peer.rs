@@ -104,6 +104,13 @@ impl Peer {
     }
 }
 
+/// The text of `Display`.
+impl serde::Serialize for Peer {
+    fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(self)
+    }
+}
+
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -92,6 +92,16 @@ impl Request {
         Self::of(Method::Known(method), codec, method.priority, body)
     }
 
+    /// Returns whether the server asks its layers about a request for a web route.
+    #[inline]
+    #[allow(clippy::unused_self, reason = "routes are a feature")]
+    pub(crate) fn is_for_route(&self) -> bool {
+        cfg_select! {
+            feature = "grpc-connect" => self.state.rare().is_some_and(|rare| rare.is_dry_run) && self.method.path() == crate::method::WEB_ROUTES,
+            _ => false,
+        }
+    }
+
     /// Creates a request for a method that is known only by its path, such as `/demo.v1.Greeter/Greet`. The messages are protobuf.
     ///
     /// Send the request through a [`Relay`](crate::Relay), which enforces its deadline.
@@ -259,7 +269,7 @@ impl Request {
 }
 
 /// Keys that show that a call has passed a proxy. A caller that sends one itself only loses its session.
-const PROXY_HEADERS: &[&str] = &[
+pub(crate) const PROXY_HEADERS: &[&str] = &[
     "forwarded",
     "via",
     "x-forwarded-for",

@@ -86,6 +86,8 @@ pub(crate) struct Rare {
     /// Whether the call passes the layers, and then fails with `INVALID_ARGUMENT` instead of reaching a service.
     #[cfg(feature = "grpc-connect")]
     pub(crate) is_dry_run: bool,
+    /// Whether the caller has written serde values as JSON, whose types nothing has checked.
+    pub(crate) is_plain_json: bool,
     /// Whether the call only tests how a gRPC server refuses calls.
     #[cfg(feature = "grpc")]
     pub(crate) is_probe: bool,

@@ -53,6 +53,13 @@ impl Status {
     }
 }
 
+/// The text of `Display`.
+impl serde::Serialize for ChannelState {
+    fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(self)
+    }
+}
+
 impl fmt::Display for ChannelState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

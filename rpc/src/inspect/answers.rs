@@ -8,7 +8,7 @@ use super::api::{
 };
 use crate::{
     call::Peer,
-    connection::{ChannelState, NetworkPath},
+    connection::NetworkPath,
     dispatch::Layer as _,
     middleware::{Authorize, Authorizer},
     peers::{Activity, ConnectedPeers, Incidents, Running, Session, shortened},
@@ -221,17 +221,11 @@ fn describe(session: &Session, activity: &Activity, is_listed: bool) -> Connecti
             .filter(|it| it.1.is_outgoing == is_outgoing)
             .count() as u64
     };
-    let state = match session.lifecycle().state(NetworkPath::Other) {
-        ChannelState::Connecting => "admitting",
-        ChannelState::Connected { .. } => "ready",
-        ChannelState::Silent => "silent",
-        _ => "draining",
-    };
     Connection {
         id: session.number(),
         peer: name(session.peer()),
         transport: activity.transport.to_owned(),
-        state: state.to_owned(),
+        state: session.state_name().to_owned(),
         is_listed,
         is_callable: session.is_callable(),
         path: route(traffic.path),

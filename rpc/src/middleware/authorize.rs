@@ -50,6 +50,12 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Returns the status that the caller receives: `PERMISSION_DENIED` for a caller without permission, or `UNAUTHENTICATED` for an
     /// unknown caller.
     fn authorize(&self, caller: &Caller<'_>) -> impl Future<Output = Result<()>> + Send;
+
+    /// Checks, when a server starts, that the methods exist that this value has read from a file.
+    #[doc(hidden)]
+    fn check_paths(&self, _exists: &dyn Fn(&str) -> bool) -> Result<()> {
+        Ok(())
+    }
 }
 
 impl<F> Authorizer for F
@@ -149,6 +155,10 @@ impl<A: Authorizer> Layer for Authorize<A> {
 
     fn is_rule(&self) -> bool {
         true
+    }
+
+    fn check_paths(&self, exists: &dyn Fn(&str) -> bool) -> Result<()> {
+        self.0.check_paths(exists)
     }
 }
 

@@ -44,6 +44,11 @@ impl<Outer: Layer, Inner: Layer> Layer for Stack<Outer, Inner> {
         self.outer.authorizers(self.inner.authorizers(inner))
     }
 
+    fn check_paths(&self, exists: &dyn Fn(&str) -> bool) -> crate::Result<()> {
+        self.outer.check_paths(exists)?;
+        self.inner.check_paths(exists)
+    }
+
     fn reverse(&self, channel: Channel) -> Channel {
         self.inner.reverse(self.outer.reverse(channel))
     }

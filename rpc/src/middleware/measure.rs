@@ -74,6 +74,10 @@ impl<D: Dispatch> Dispatch for Measured<D> {
     )]
     fn dispatch(&self, mut request: Request) -> impl Future<Output = Result<Response>> + Send {
         async move {
+            // The layers only decide about a web route, and never learn its result.
+            if request.is_for_route() {
+                return self.inner.dispatch_boxed(request).await;
+            }
             let side = self.measure.side;
             request.attempt.is_measured |= side == Side::Client;
             let method = self.measure.metrics.of(side, request.method.descriptor());

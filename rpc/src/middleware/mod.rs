@@ -13,6 +13,7 @@ mod limit;
 mod measure;
 mod policy;
 mod retry;
+mod roles;
 #[cfg_attr(
     not(any(feature = "opentelemetry-0-32", feature = "opentelemetry-0-33")),
     allow(unused, reason = "no version is enabled")
@@ -33,7 +34,9 @@ pub use limit::{Limit, Limited};
 pub use measure::{Measure, Measured};
 pub use policy::{CallPolicy, MethodPolicy};
 pub use retry::{Retried, Retry};
+pub use roles::{Role, Roles};
 pub use trace::{Trace, Traced};
 
 #[cfg(feature = "grpc")]
 pub use self::tower::{FromTower, from_tower};
+pub use crate::method::WEB_ROUTES;

@@ -63,19 +63,19 @@ impl Metrics {
     /// Returns all metrics in the [text format of Prometheus](https://prometheus.io/docs/instrumenting/exposition_formats/), version 0.0.4.
     #[must_use]
     pub fn render(&self) -> String {
-        let mut all: Vec<(Key, Arc<MethodMetrics>)> = self
-            .0
-            .iter()
-            .map(|((side, path), metrics)| {
-                let parts = path.trim_start_matches('/').rsplit_once('/');
-                let (service, method) = parts.unwrap_or((names::UNKNOWN, names::UNKNOWN));
-                ((side, service, method), Arc::clone(metrics))
-            })
-            .collect();
-        all.sort_by_key(|(key, _)| *key);
         let mut out = String::new();
-        write_all(&mut out, &all);
+        write_all(&mut out, &self.sorted());
         out
+    }
+
+    fn sorted(&self) -> Vec<(Key, Arc<MethodMetrics>)> {
+        let mut all = Vec::from_iter(self.0.iter().map(|((side, path), metrics)| {
+            let parts = path.trim_start_matches('/').rsplit_once('/');
+            let (service, method) = parts.unwrap_or((names::UNKNOWN, names::UNKNOWN));
+            ((side, service, method), Arc::clone(metrics))
+        }));
+        all.sort_by_key(|(key, _)| *key);
+        all
     }
 
     /// Returns the number of calls that have not ended, over all methods.
@@ -86,6 +86,38 @@ impl Metrics {
             .iter()
             .map(|(_, it)| it.in_flight.load(Ordering::Relaxed));
         u64::try_from(counts.sum::<i64>()).unwrap_or(0)
+    }
+}
+
+/// A list with an object for each method. It has `side`, `service`, `method`, the `calls` that have ended by their code, `in_flight`,
+/// `total_seconds`, `received_bytes` and `sent_bytes`.
+impl serde::Serialize for Metrics {
+    fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        #[derive(serde::Serialize)]
+        struct Method {
+            side: String,
+            service: &'static str,
+            method: &'static str,
+            calls: std::collections::BTreeMap<&'static str, u64>,
+            in_flight: i64,
+            total_seconds: f64,
+            received_bytes: u64,
+            sent_bytes: u64,
+        }
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        out.collect_seq(self.sorted().iter().map(|((side, service, method), it)| {
+            let calls = Code::ALL.map(|code| (code.name(), count(&it.ended[code as usize])));
+            Method {
+                side: side.to_string(),
+                service,
+                method,
+                calls: calls.into_iter().filter(|(_, calls)| *calls > 0).collect(),
+                in_flight: it.in_flight.load(Ordering::Relaxed),
+                total_seconds: count(&it.duration_sum_us) as f64 / 1e6,
+                received_bytes: count(&it.received_bytes),
+                sent_bytes: count(&it.sent_bytes),
+            }
+        }))
     }
 }
 

@@ -10,6 +10,7 @@ mod registry;
 mod revocable;
 mod revocations;
 mod rule;
+mod serialized;
 mod session;
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
@@ -21,6 +22,8 @@ pub(crate) use journal::{Incidents, shortened};
 pub(crate) use presence::{Presence, Rights};
 pub use registry::{ConnectedPeers, PeerEvent};
 pub(crate) use revocable::Revocable;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub(crate) use rule::JOIN_PATH;
 pub(crate) use rule::Rule;
 pub(crate) use session::Offer;
 pub use session::Session;

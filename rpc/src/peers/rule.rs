@@ -20,7 +20,7 @@ use crate::{
 /// refuses this path, the server asks about its methods, and accepts a connection that may call one that a stranger may not.
 /// If the rule permits this path to strangers too, a connection must also be permitted one of the methods.
 /// [`Caller::is_question`](crate::middleware::Caller::is_question) tells these questions from calls.
-pub(super) const JOIN_PATH: &str = "/blixard.peers.v1.Peers/Join";
+pub(crate) const JOIN_PATH: &str = "/blixard.peers.v1.Peers/Join";
 
 /// The rules of a router, without its other layers, and the methods of its own services.
 #[derive(Clone)]

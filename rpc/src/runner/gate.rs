@@ -55,6 +55,10 @@ impl Gate {
     }
 
     fn admit(&self, request: &Request) -> Result<()> {
+        // Web routes exist only over HTTP.
+        if request.is_for_route() {
+            return Ok(());
+        }
         // The router rejects unknown methods, on every transport.
         let service = match request.method.descriptor() {
             Some(method) => Some(method.service().name),

@@ -95,6 +95,8 @@ pub use gate::{Gate, Gated};
 pub use migration::{Carry, Migration, MigrationStrategy, Prefer};
 pub use mode::{Mode, Transport};
 pub(crate) use probe::probe;
+#[cfg(all(feature = "monitor", any(feature = "iroh", feature = "grpc")))]
+pub use server::Monitor;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use server::ServerPlan;
 #[cfg(feature = "iroh")]

@@ -36,6 +36,23 @@ pub(super) struct HealthCheckResponse {
 /// The server accepts no calls, because it is starting, shutting down or broken.
 const NOT_SERVING: u32 = 2;
 
+/// Returns whether the health service of a router reports that the server serves. A router without that service always does.
+#[cfg(feature = "monitor")]
+pub(crate) async fn is_serving(router: crate::server::Router) -> bool {
+    const SERVING: u32 = 1;
+    let options = CallOptions::new()
+        .deadline(Duration::from_secs(1))
+        .unclaimed();
+    match HealthClient::new(router)
+        .with(options)
+        .check(HealthCheckRequest {})
+        .await
+    {
+        Ok(health) => health.status == SERVING,
+        Err(status) => status.code() == Code::Unimplemented,
+    }
+}
+
 /// Sends a health check, and waits for at most `timeout`.
 pub(crate) async fn probe(
     destination: impl Dispatch,

@@ -261,6 +261,42 @@ impl Router {
         self.allows_everyone || self.has_rule()
     }
 
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) const fn has_layers(&self) -> bool {
+        self.layered.is_some()
+    }
+
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn has_service_at(&self, path: &str) -> bool {
+        service_of(path).is_some_and(|name| self.names().any(|known| known == name))
+    }
+
+    /// Returns the services alone, for questions of the server itself.
+    #[cfg(feature = "monitor")]
+    pub(crate) fn without_layers(&self) -> Self {
+        Self {
+            services: self.services.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Checks that the methods exist that the layers have read from files.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn check_paths(&self) -> Result<()> {
+        let is_foreign = |path: &str| {
+            let name = service_of(path).filter(|name| self.services.find(name).is_none());
+            name.is_some() && (self.has_fallback() || self.undescribed_at(path).is_some())
+        };
+        let exists = |path: &str| {
+            self.resolve(path).is_some()
+                || [crate::method::WEB_ROUTES, crate::peers::JOIN_PATH].contains(&path)
+                || is_foreign(path)
+        };
+        self.layers
+            .iter()
+            .try_for_each(|layer| layer.check_paths_erased(&exists))
+    }
+
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn has_rule(&self) -> bool {
         self.admit.is_some() || self.layers.iter().any(|layer| layer.is_rule_erased())
@@ -691,6 +727,11 @@ impl Services {
     fn route(&self, request: &mut Request) -> Result<&Channel> {
         #[cfg(feature = "grpc-connect")]
         if request.state.rare().is_some_and(|rare| rare.is_dry_run) {
+            static PERMITTED: std::sync::LazyLock<Channel> =
+                std::sync::LazyLock::new(|| Channel::new(crate::dispatch::Permitted));
+            if request.is_for_route() {
+                return Ok(&PERMITTED);
+            }
             return Err(Status::invalid_argument(
                 "the content type does not suit the method",
             ));
@@ -749,6 +790,8 @@ trait ErasedLayer: Send + Sync {
     fn reverse_erased(&self, channel: Channel) -> Channel;
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     fn is_rule_erased(&self) -> bool;
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    fn check_paths_erased(&self, exists: &dyn Fn(&str) -> bool) -> Result<()>;
 }
 
 impl<L: Layer> ErasedLayer for (L, LayerState) {
@@ -776,6 +819,11 @@ impl<L: Layer> ErasedLayer for (L, LayerState) {
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     fn is_rule_erased(&self) -> bool {
         self.0.is_rule()
+    }
+
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    fn check_paths_erased(&self, exists: &dyn Fn(&str) -> bool) -> Result<()> {
+        self.0.check_paths(exists)
     }
 }
 

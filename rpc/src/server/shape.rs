@@ -299,6 +299,7 @@ impl Call {
         };
         self.decoding
             .track(len_bytes, payer, || recipient.decodes(decode))
+            .map_err(|status| blamed(state, status))
     }
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
@@ -497,6 +498,16 @@ impl Drop for HandlerContext {
             context.end();
         }
     }
+}
+
+/// A request that cannot be decoded is a fault of the client's library, unless a person has written it.
+#[cold]
+fn blamed(state: &CallState, status: Status) -> Status {
+    if status.code() == crate::Code::Internal && state.rare().is_some_and(|rare| rare.is_plain_json)
+    {
+        return Status::invalid_argument(status.message());
+    }
+    status
 }
 
 /// Returns an empty charge for the decoded requests of a call. The layers have admitted the call, so it may use the reserve of its method.

@@ -68,6 +68,8 @@ pub fn serve(services: impl Into<Router>) -> Serve {
     crate::oneway::notice_thread();
     Serve {
         plan: ServerPlan::new(services.into()),
+        #[cfg(feature = "monitor")]
+        monitor: None,
     }
 }
 
@@ -78,6 +80,8 @@ pub fn serve(services: impl Into<Router>) -> Serve {
 #[must_use = "nothing is served until this value is awaited or spawned"]
 pub struct Serve {
     plan: ServerPlan,
+    #[cfg(feature = "monitor")]
+    monitor: Option<crate::runner::Monitor>,
 }
 
 impl Serve {
@@ -347,6 +351,35 @@ impl Serve {
         self.grpc(address).grpc_server(server)
     }
 
+    /// Passes each HTTP request that is no call to a tower service, such as an axum router, on the port of [`grpc`](Self::grpc). Also
+    /// turns on [calls with JSON](GrpcServer::connect_protocol). A second service replaces the first.
+    ///
+    /// The routes share the TLS, the limits and the shutdown of the server. Its layers decide about each request, under the path
+    /// [`WEB_ROUTES`](crate::middleware::WEB_ROUTES). The extensions of a request contain the [`Peer`](crate::Peer) and the [`Session`].
+    /// The [guide](crate::guide::applications) has the details, and an example.
+    #[cfg(feature = "grpc-connect")]
+    pub fn routes<S, B>(mut self, service: S) -> Self
+    where
+        S: tower::Service<http::Request<tonic::body::Body>, Response = http::Response<B>>,
+        S: Clone + Send + Sync + 'static,
+        S::Error: Into<tower::BoxError>,
+        S::Future: Send,
+        B: http_body::Body<Data = bytes::Bytes, Error: Into<tower::BoxError>> + Send + 'static,
+    {
+        self.plan.grpc.routes = Some(crate::transport::grpc::Routes::new(service));
+        self
+    }
+
+    /// Serves `/livez`, `/readyz` and Prometheus' `/metrics` over HTTP, on an address of its own, without TLS and without a login.
+    ///
+    /// Readiness follows the health service if the router has one, and fails as soon as the shutdown begins. The
+    /// [guide](crate::guide::applications) has an example.
+    #[cfg(feature = "monitor")]
+    pub fn monitor(mut self, monitor: impl Into<crate::runner::Monitor>) -> Self {
+        self.monitor = Some(monitor.into());
+        self
+    }
+
     /// Serves gRPC beyond loopback without TLS. Use it only if the network is trusted, or if a proxy or a mesh encrypts the connections.
     ///
     /// # Examples
@@ -434,7 +467,17 @@ impl Serve {
         Box::pin(self.start())
     }
 
-    async fn start(self) -> Result<Serving> {
+    #[cfg_attr(
+        not(feature = "monitor"),
+        allow(unused_mut, reason = "only a monitor adds a layer")
+    )]
+    async fn start(mut self) -> Result<Serving> {
+        #[cfg(feature = "monitor")]
+        if let Some(monitor) = self.monitor.as_mut().filter(|it| it.metrics.is_none()) {
+            let measure =
+                crate::middleware::Measure::server(monitor.metrics.insert(Default::default()));
+            self.plan.router = self.plan.router.layer(measure);
+        }
         #[cfg(feature = "grpc")]
         let starting = self
             .plan
@@ -444,6 +487,10 @@ impl Serve {
             .map(CancellationToken::drop_guard);
         let runner = self.plan.bind().await.map_err(|error| error.status)?;
         let running = runner.start()?;
+        #[cfg(feature = "monitor")]
+        let monitor = self.monitor.map(|it| running.monitor(it)).transpose();
+        #[cfg(feature = "monitor")]
+        let monitor = monitor.inspect_err(|_| running.stop.cancel())?;
         #[cfg(feature = "iroh")]
         if let Some(iroh) = &running.iroh {
             // The servers already run, so they must stop if the caller gives up while the relays are joined.
@@ -455,7 +502,11 @@ impl Serve {
         if let Some(starting) = starting {
             starting.disarm();
         }
-        Ok(Serving::new(running))
+        Ok(Serving {
+            #[cfg(feature = "monitor")]
+            monitor,
+            ..Serving::new(running)
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! [`Serving`]: the handle of a running server.
 
-#[cfg(feature = "grpc")]
+#[cfg(any(feature = "grpc", feature = "monitor"))]
 use std::net::SocketAddr;
 
 use super::client::{Connecting, Group, Target, connect};
@@ -20,7 +20,9 @@ use crate::{
 pub struct Serving {
     pub(super) running: Running,
     #[cfg(feature = "iroh")]
-    local: Option<LocalServer>,
+    pub(super) local: Option<LocalServer>,
+    #[cfg(feature = "monitor")]
+    pub(super) monitor: Option<SocketAddr>,
 }
 
 impl Serving {
@@ -29,6 +31,8 @@ impl Serving {
             #[cfg(feature = "iroh")]
             local: local_server(&running),
             running,
+            #[cfg(feature = "monitor")]
+            monitor: None,
         }
     }
 
@@ -92,6 +96,13 @@ impl Serving {
     #[must_use]
     pub fn grpc_addr(&self) -> Option<SocketAddr> {
         self.running.grpc_addr()
+    }
+
+    /// Returns the address of the [monitor](super::Serve::monitor), if the server has one.
+    #[cfg(feature = "monitor")]
+    #[must_use]
+    pub const fn monitor_addr(&self) -> Option<SocketAddr> {
+        self.monitor
     }
 
     /// Returns the URL of gRPC, if the server serves it. Its host is `localhost` if the server listens on all addresses.

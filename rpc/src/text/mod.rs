@@ -2,6 +2,8 @@
 
 mod error_log;
 mod explain;
+#[cfg(any(feature = "grpc-connect", feature = "monitor"))]
+mod host;
 mod log_limiter;
 mod one_line;
 mod secrets;
@@ -10,6 +12,8 @@ pub(crate) use error_log::log_error;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use explain::not_bound;
 pub(crate) use explain::{no_answer, warn};
+#[cfg(any(feature = "grpc-connect", feature = "monitor"))]
+pub(crate) use host::is_address;
 pub use log_limiter::LogLimiter;
 pub use one_line::OneLine;
 pub use secrets::without_secrets;

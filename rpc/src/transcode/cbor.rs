@@ -6,7 +6,6 @@ use std::{cell::RefCell, collections::HashSet, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiter::{Jiter, JsonFormat, JsonWriter, Peek};
-use prost_reflect::{Kind, MessageDescriptor};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, MapAccess, SeqAccess, Visitor},
@@ -15,20 +14,12 @@ use serde::{
 
 use super::{
     explain::given_twice,
-    room::{ENTRY_BYTES, Room},
+    room::{ENTRY_BYTES, ITEM_BYTES, Room},
+    scalar::Key,
 };
-use crate::proto::{Budget, CBOR_FIELD, CBOR_MESSAGE, from_cbor, lend, to_cbor};
+use crate::proto::{Budget, from_cbor, lend, to_cbor};
 
 type Written = Result<(), Box<dyn std::error::Error>>;
-
-/// Returns whether this is the message around a value in CBOR.
-pub(super) fn is_cbor(message: &MessageDescriptor) -> bool {
-    message.name() == CBOR_MESSAGE
-        && message.fields().len() == 1
-        && message
-            .get_field(1)
-            .is_some_and(|it| it.name() == CBOR_FIELD && it.kind() == Kind::Bytes && !it.is_list())
-}
 
 /// Converts JSON whose syntax was checked to CBOR.
 pub(super) fn read(json: &str, room: &Room) -> Result<Vec<u8>, String> {
@@ -82,6 +73,7 @@ impl Serialize for Next<'_> {
                 let (mut list, mut next) =
                     (out.serialize_seq(None)?, self.read(Jiter::known_array)?);
                 while next.is_some() {
+                    self.1.charge(ITEM_BYTES).map_err(ser::Error::custom)?;
                     list.serialize_element(self)?;
                     next = self.read(Jiter::array_step)?;
                 }
@@ -141,8 +133,27 @@ enum Item {
 impl Item {
     fn write(&self, room: &Room, out: &mut JsonWriter<'_, impl JsonFormat>) -> Written {
         room.check(0, 2 * out.position())?;
+        match self {
+            Self::List(items) => {
+                out.start_array()?;
+                items.iter().try_for_each(|item| item.write(room, out))?;
+                Ok(out.end_array()?)
+            }
+            Self::Map(entries) => {
+                out.start_object()?;
+                for (name, value) in entries {
+                    Key::Text(0, name).write(out)?;
+                    value.write(room, out)?;
+                }
+                Ok(out.end_object()?)
+            }
+            _ => self.write_flat(room, out),
+        }
+    }
+
+    /// A function of its own, because its large frame must not be on the stack at each level.
+    fn write_flat(&self, room: &Room, out: &mut JsonWriter<'_, impl JsonFormat>) -> Written {
         let written = match self {
-            Self::Null => out.write_null(),
             Self::Bool(value) => out.write_bool(*value),
             Self::Unsigned(number) => out.write_u128(*number),
             Self::Signed(number) => out.write_i128(*number),
@@ -155,19 +166,7 @@ impl Item {
                 numbers.try_for_each(|number| number.write(room, out))?;
                 out.end_array()
             }
-            Self::List(items) => {
-                out.start_array()?;
-                items.iter().try_for_each(|item| item.write(room, out))?;
-                out.end_array()
-            }
-            Self::Map(entries) => {
-                out.start_object()?;
-                for (name, value) in entries {
-                    out.write_key(name)?;
-                    value.write(room, out)?;
-                }
-                out.end_object()
-            }
+            Self::Null | Self::List(_) | Self::Map(_) => out.write_null(),
         };
         Ok(written?)
     }

@@ -3,7 +3,10 @@
 use jiter::{JiterError, JiterErrorType, JsonErrorType};
 use prost_reflect::{EnumDescriptor, Kind, MessageDescriptor};
 
-use super::{plan::Field, room::Room};
+use super::{
+    plan::{Field, is_cbor},
+    room::Room,
+};
 use crate::status::Status;
 
 /// The reason why JSON was refused. The readers of the enclosing values complete it, from the innermost one outwards.
@@ -166,6 +169,7 @@ fn allowed(kind: &Kind) -> String {
             "one of {}",
             list(values.values().map(|it| it.name().to_owned()))
         ),
+        Kind::Message(message) if is_cbor(message) => "the value of a serde type".to_owned(),
         Kind::Message(message) => {
             well_known(message).unwrap_or_else(|| match message.fields().len() {
                 0 => "the empty object {}".to_owned(),

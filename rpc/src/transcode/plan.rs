@@ -13,8 +13,11 @@ use jiter::Peek;
 use prost::encoding::WireType;
 use prost_reflect::{ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{cbor::is_cbor, editions::is_implicit};
-use crate::platform::lock;
+use super::editions::is_implicit;
+use crate::{
+    platform::lock,
+    proto::{CBOR_FIELD, CBOR_MESSAGE},
+};
 
 /// The plans of a type and of the types in it, each made when a message first needs it.
 #[derive(Debug)]
@@ -176,7 +179,7 @@ impl Plan {
     /// Returns the key and the value of an entry of a map.
     pub(super) fn pair(&self) -> Result<(&Field, &Field), &'static str> {
         match &self.fields[..] {
-            [first, second] => Ok((first, second)),
+            [first, second] if !second.is_list && !second.is_map => Ok((first, second)),
             _ => Err("the schema of a map is invalid"),
         }
     }
@@ -257,4 +260,13 @@ impl Field {
     fn extension(extension: &ExtensionDescriptor) -> Self {
         field!(extension, has_presence: extension.supports_presence(), is_extension: true, oneof: None)
     }
+}
+
+/// Returns whether this is the message around a value in CBOR.
+pub(super) fn is_cbor(message: &MessageDescriptor) -> bool {
+    message.name() == CBOR_MESSAGE
+        && message.fields().len() == 1
+        && message
+            .get_field(1)
+            .is_some_and(|it| it.name() == CBOR_FIELD && it.kind() == Kind::Bytes && !it.is_list())
 }

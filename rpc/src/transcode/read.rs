@@ -48,6 +48,8 @@ impl<'a> Reader<'a> {
         self.message(plan, first)
             .map_err(|mistake| mistake.in_value(&whole))?;
         self.json.finish()?;
+        // White space must not keep memory for as long as the call.
+        self.out.shrink_to(2 * self.out.len() + 1024);
         Ok(self.out)
     }
 
@@ -56,7 +58,7 @@ impl<'a> Reader<'a> {
         let level = u32::from(plan.form != Form::Value);
         self.depth += level;
         self.room.check(self.depth, 0)?;
-        self.room.charge(ITEM_BYTES)?;
+        self.room.charge(level as usize * ITEM_BYTES)?;
         match plan.form {
             _ if plan.is_cbor && self.expands_cbor => {
                 let value = cbor::read(self.skip(first)?, self.room)?;
@@ -155,7 +157,9 @@ impl<'a> Reader<'a> {
                 return Err(unknown_field(&name, [VALUE.to_owned()]).into());
             }
             let first = self.json.peek()?;
-            self.message(&content, first)?;
+            let kind = Kind::Message(content.descriptor.clone());
+            self.message(&content, first)
+                .map_err(|mistake| mistake.in_value(&kind).below(VALUE))?;
             self.json = ahead;
         }
         self.close_unless_empty(2, before, start);
@@ -251,6 +255,7 @@ impl<'a> Reader<'a> {
             }
             key = self.json.next_key()?;
         }
+        self.room.release(seen.len() * (ENTRY_BYTES - ITEM_BYTES));
         Ok(())
     }
 

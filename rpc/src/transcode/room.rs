@@ -19,11 +19,15 @@ impl Room {
         }
     }
 
-    /// Takes memory until the end of the conversion.
+    /// Takes memory until it is released, or until the end of the conversion.
     #[inline]
     pub(super) fn charge(&self, bytes: usize) -> Result<(), &'static str> {
         self.used_bytes.update(|used| used.saturating_add(bytes));
         self.check(0, 0)
+    }
+
+    pub(super) fn release(&self, bytes: usize) {
+        self.used_bytes.update(|used| used - bytes);
     }
 
     /// Checks that the conversion may have this depth, and this memory besides its charges.

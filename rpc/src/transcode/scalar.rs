@@ -68,7 +68,7 @@ pub(super) enum Key<'a> {
 
 impl<'a> Scalar<'a> {
     /// Takes the next number, or all bytes as text or as bytes. As in protobuf, a number is truncated to its type.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn take(kind: &Kind, rest: &mut &'a [u8]) -> Result<Self, DecodeError> {
         let bits = match kind.wire_type() {
             WireType::Varint => take_varint(rest)?,
@@ -93,7 +93,8 @@ impl<'a> Scalar<'a> {
         })
     }
 
-    #[inline(always)]
+    // Without optimizations, the inlined code of jiter would take 20 KiB of the stack at each level.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn write(
         self,
         kind: &Kind,

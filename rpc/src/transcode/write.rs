@@ -18,7 +18,7 @@ use super::{
     plan::{Field, Form, Plan, Plans},
     read::{TYPE, VALUE},
     room::{PATH_BYTES, Room},
-    scalar::Scalar,
+    scalar::{Key, Scalar},
 };
 use crate::proto::{take_key, take_slice, take_varint, utf8};
 
@@ -69,7 +69,8 @@ impl<'a, F: JsonFormat> Writer<'a, F> {
     /// Names and defaults can make JSON far larger than its message. A growing buffer holds it twice.
     #[inline]
     fn check_room(&self) -> Result {
-        Ok(self.room.check(self.depth, 2 * self.out.position())?)
+        let bytes = self.out.position() + size_of_val(&self.spans[..]);
+        Ok(self.room.check(self.depth, 2 * bytes)?)
     }
 
     fn message(&mut self, plan: &Plan, occurrences: Spans) -> Result {
@@ -215,8 +216,11 @@ impl<'a, F: JsonFormat> Writer<'a, F> {
     /// Writes the entries in the order of their keys. Of those with the same key, the last one counts.
     fn map(&mut self, entry: &Plan, spans: Spans) -> Result {
         let (keys, values) = entry.pair()?;
+        let entries_bytes = spans.len() * size_of::<(Key<'_>, Spans)>();
+        self.room.charge(entries_bytes)?;
         let mut entries = Vec::with_capacity(spans.len());
         for at in spans.rev() {
+            self.check_room()?;
             let spans = self.scan(entry, at..at + 1)?;
             let key = self.scalar(keys, self.of_field(&spans, 0))?.into_key()?;
             entries.push((key, self.of_field(&spans, 1)));
@@ -230,11 +234,12 @@ impl<'a, F: JsonFormat> Writer<'a, F> {
             key.write(&mut self.out)?;
             self.field(values, value)?;
         }
+        self.room.release(entries_bytes);
         Ok(self.out.end_object()?)
     }
 
     /// Returns the value of a field that is no list.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn scalar(&self, field: &Field, spans: Spans) -> Result<Scalar<'a>> {
         let mut bytes = match (self.spans[spans].last(), &field.kind) {
             (Some(span), _) => span.bytes,
@@ -317,7 +322,7 @@ impl<'a, F: JsonFormat> Writer<'a, F> {
 }
 
 /// Takes the value that follows a key. A group includes its last key.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn take_value<'a>(number: u32, wire: WireType, rest: &mut &'a [u8]) -> Result<&'a [u8]> {
     let before = *rest;
     match wire {

@@ -6,6 +6,8 @@
 //! released-peer WAY TARGET          makes all kinds of calls; WAY is postcard, protobuf, grpc or offer
 //! released-peer host FILE [WHOM]    serves with a key file; WHOM is `everyone` or a public key
 //! released-peer stay FILE TICKET    makes all kinds of calls for each line of its input, and prints the code
+//! released-peer socket PATH         prints its target, and serves on a Unix socket until its input ends
+//! released-peer local TARGET        makes all kinds of calls to that target; with `child`, to the program at TARGET
 //! released-peer key FILE            prints the public key of a key file
 //! ```
 
@@ -173,6 +175,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ["host", key_file, "everyone"] => host(for_everyone(router), key_file).await,
         ["host", key_file, key] => host(router.layer(only(key.parse()?)), key_file).await,
         ["stay", key_file, ticket] => stay(key_file, ticket).await,
+        ["socket", path] => {
+            let server = blixard_rpc::serve(router).local(path).spawn().await?;
+            println!("{}", server.ticket());
+            spawn_blocking(|| io::read_to_string(io::stdin())).await??;
+            server.shutdown().await;
+            Ok(())
+        }
+        ["local", target] => Ok(check(blixard_rpc::connect(target).await?).await?),
+        ["stdio"] => Ok(blixard_rpc::serve(router).stdio().await?),
+        ["child", program] => {
+            let mut command = std::process::Command::new(program);
+            command.arg("stdio");
+            Ok(check(blixard_rpc::connect("the child").child(command).await?).await?)
+        }
         ["key", key_file] => {
             println!("{}", load_or_create_key(key_file)?.public());
             Ok(())

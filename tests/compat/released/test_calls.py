@@ -28,6 +28,15 @@ def test_all_shapes_and_errors(client, way, targets):
     assert call(client, way, url if way == "grpc" else ticket).startswith("FAILED_PRECONDITION")
 
 
+def test_unix_socket(client, server, tmp_path):
+    with running(server, "socket", tmp_path / "s") as process:
+        assert call(client, "local", process.stdout.readline().strip()) == ""
+
+
+def test_child_process(client, server):
+    assert call(client, "child", peer(server)) == ""
+
+
 def test_offered_services(client, targets):
     assert "called back" in call(client, "offer", targets[0])
 

@@ -1,8 +1,8 @@
 //! Generates the static descriptor of the service, with one expression for each method.
 
-use proc_macro2::{Literal, TokenStream};
+use proc_macro2::{Ident, Literal, Span, TokenStream};
 use quote::{ToTokens as _, format_ident, quote};
-use syn::{ReturnType, Type};
+use syn::{ReturnType, Type, ext::IdentExt as _};
 
 use super::{
     common,
@@ -35,12 +35,23 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
         );
         quote!(#(#cfgs)* #described)
     });
+    let paths = service.methods.iter().map(|method| {
+        let (cfgs, function) = (&method.cfgs, method.signature.ident.unraw());
+        let name = constant(&function);
+        let (path, docs) = (
+            path(service, method),
+            format!("The path of `{function}`, for rules and call policies."),
+        );
+        // The type limits the visibility. The user's own `pub` could make an unused constant a warning.
+        quote!(#(#cfgs)* #[doc = #docs] pub const #name: &'static ::core::primitive::str = #path;)
+    });
     quote! {
         static __SERVICE: __rpc::ServiceDescriptor =
             __rpc::ServiceDescriptor::new(#full_name, #docs, __METHODS) #set #deprecated;
         static __METHODS: &[__rpc::MethodDescriptor] =
             &__rpc::MethodDescriptor::all_of(#marker::descriptor, [#(#methods,)*]);
         impl #marker {
+            #(#paths)*
             #[doc = "Returns the static description of the service: its names, messages and settings."]
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 &__SERVICE
@@ -49,10 +60,22 @@ pub(super) fn descriptor(service: &Service) -> TokenStream {
     }
 }
 
+/// Returns the name of the constant with the path of a method.
+pub(super) fn constant(function: &Ident) -> Ident {
+    Ident::new(
+        &function.unraw().to_string().to_uppercase(),
+        Span::call_site().located_at(function.span()),
+    )
+}
+
+fn path(service: &Service, method: &Method) -> String {
+    format!("/{}/{}", service.full_name, method.name)
+}
+
 /// Generates the descriptor of a method: path, messages and settings.
 fn describe(service: &Service, method: &Method) -> TokenStream {
     let Method { docs, settings, .. } = method;
-    let path = format!("/{}/{}", service.full_name, method.name);
+    let path = path(service, method);
     let is_usual = !service.serde && method.unless_context.is_none();
     let sent = |ty: &Type, place, errors: TokenStream| {
         if is_usual && place == Place::Whole {

@@ -1,6 +1,8 @@
 //! Generates the trait and stubs after a mistake, so that code that uses the service has no follow-up errors. Incomplete input also results
 //! in the trait, which editors need for completion.
 
+use std::collections::BTreeSet;
+
 use proc_macro2::{Group, TokenStream, TokenTree};
 use quote::quote;
 use syn::{
@@ -9,7 +11,7 @@ use syn::{
     visit_mut::{self, VisitMut},
 };
 
-use super::{common, service};
+use super::{common, descriptor, service};
 use crate::{
     attr,
     service::{
@@ -135,8 +137,15 @@ fn implementations(input: &RawTrait, parsed: &model::Service) -> TokenStream {
     let RawTrait { vis, ident, .. } = input;
     let client = parsed.client();
     let marker = parsed.marker();
+    let functions = input.items.iter().filter_map(|item| match item {
+        RawItem::Method(method) => Some(&method.signature.ident),
+        RawItem::Unfinished(method) => Some(&method.ident),
+        RawItem::Other(_) => None,
+    });
+    let constants = BTreeSet::from_iter(functions.map(descriptor::constant)).into_iter();
     let own = quote! {
         impl #marker {
+            #(#vis const #constants: &'static ::core::primitive::str = "";)*
             #vis fn descriptor() -> &'static __rpc::ServiceDescriptor {
                 ::core::unreachable!()
             }

@@ -15,6 +15,7 @@ mod io;
 mod peeked;
 mod resume;
 mod streaming;
+mod upload;
 
 pub use batch::{Amount, Batch};
 pub use body::{Body, BodyStream, Part};

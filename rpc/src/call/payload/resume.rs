@@ -35,9 +35,9 @@ impl<T: Send + 'static, E: CallError> Streaming<T, E> {
         let state = (start, after, open, None::<Self>);
         Self::new(stream::try_unfold(state, |state| async move {
             let (position, mut after, open, mut current) = state;
-            let mut failures = 0_u32;
+            let mut attempts = Attempts::default();
             loop {
-                let began = Instant::now();
+                attempts.begin();
                 let opened = match current.take() {
                     Some(items) => Ok(items),
                     None => open.clone()(position.clone()).await.map_err(Into::into),
@@ -53,14 +53,34 @@ impl<T: Send + 'static, E: CallError> Streaming<T, E> {
                     },
                     Err(status) => status,
                 };
-                if status.code() != Code::Unavailable {
-                    return Err(status.into());
-                }
-                tracing::debug!(%status, "a subscription is opened again");
-                failures = failures.saturating_add(1);
-                sleep(BACKOFF.jittered(failures).saturating_sub(began.elapsed())).await;
+                attempts.wait_after(status).await?;
             }
         }))
+    }
+}
+
+/// The back-off between the calls of a stream that outlives its connections.
+#[derive(Default)]
+pub(super) struct Attempts {
+    failures: u32,
+    began: Option<Instant>,
+}
+
+impl Attempts {
+    pub(super) fn begin(&mut self) {
+        self.began = Some(Instant::now());
+    }
+
+    /// Waits for the next attempt, or returns a status that ends the stream.
+    pub(super) async fn wait_after(&mut self, status: Status) -> Result<()> {
+        if status.code() != Code::Unavailable {
+            return Err(status);
+        }
+        tracing::debug!(%status, "a stream is opened again");
+        self.failures = self.failures.saturating_add(1);
+        let lasted = self.began.map(|began| began.elapsed()).unwrap_or_default();
+        sleep(BACKOFF.jittered(self.failures).saturating_sub(lasted)).await;
+        Ok(())
     }
 }
 

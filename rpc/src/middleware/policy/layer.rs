@@ -6,6 +6,7 @@ use super::method::MethodPolicy;
 use crate::{
     call::{Request, Response, Wait},
     dispatch::{Channel, Dispatch, Layer, LayerState},
+    method::ServiceDescriptor,
     middleware::deadline::{Deadline, Deadlined},
     retry::{Retrying, Throttle, respond_early},
     status::Result,
@@ -56,9 +57,42 @@ impl CallPolicy {
         self
     }
 
-    /// Sets the entry of a method. Its name is that of the schema: `GetStock` for `fn get_stock`.
+    /// Sets the entry of a method. Its name is that of the schema: `GetStock` for `fn get_stock`. Prefer [`path`](Self::path).
     pub fn method(self, service: &str, method: &str, policy: MethodPolicy) -> Self {
         self.service(&format!("{service}/{method}"), policy)
+    }
+
+    /// Sets the entry of a method by its generated constant, such as `StockService::GET_STOCK`. The compiler then notices a new name.
+    pub fn path(self, path: &str, policy: MethodPolicy) -> Self {
+        self.service(path.trim_start_matches('/'), policy)
+    }
+
+    /// Checks that each entry names one of `services`, or one of their methods. Use it for a policy from a file.
+    ///
+    /// # Errors
+    /// Returns `INVALID_ARGUMENT` with the first name that matches nothing.
+    pub fn check(self, services: &[&ServiceDescriptor]) -> Result<Self> {
+        let mut names = services
+            .iter()
+            .flat_map(|service| {
+                let methods = service
+                    .methods
+                    .iter()
+                    .map(|it| it.path.trim_start_matches('/'));
+                methods.chain([service.name])
+            })
+            .collect::<Vec<_>>();
+        names.push("");
+        match self
+            .methods
+            .keys()
+            .find(|name| !names.contains(&name.as_str()))
+        {
+            None => Ok(self),
+            Some(name) => Err(crate::Status::invalid_argument(format!(
+                "the call policy names {name:?}, but no such service or method exists"
+            ))),
+        }
     }
 
     /// Stops retries and hedging while many calls of the channel fail. By default, this layer has no budget.

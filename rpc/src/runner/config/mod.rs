@@ -14,6 +14,7 @@ mod file;
 mod grpc;
 mod migration;
 mod network;
+mod roles;
 mod server;
 mod value;
 

@@ -20,6 +20,7 @@ pub(crate) struct Gates {
 
 impl Gates {
     pub(super) fn check(&self) -> Result<()> {
+        self.router.check_paths()?;
         check(&self.migration.current(), &self.router, self.mode)
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct GrpcPlan {
     pub(crate) stdio: Option<CancellationToken>,
     pub(crate) is_plaintext: bool,
     pub(crate) server: NewServer,
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) routes: Option<crate::transport::grpc::Routes>,
 }
 
 type NewServer = Box<dyn FnOnce(Router) -> GrpcServer + Send>;
@@ -40,6 +42,8 @@ impl Default for GrpcPlan {
             stdio: None,
             is_plaintext: false,
             server: Box::new(GrpcServer::new),
+            #[cfg(feature = "grpc-connect")]
+            routes: None,
         }
     }
 }
@@ -113,6 +117,10 @@ impl GrpcPlan {
         }
 
         let mut server = self.server;
+        #[cfg(feature = "grpc-connect")]
+        if let Some(routes) = self.routes {
+            server = Box::new(|router| server(router).routes(routes));
+        }
         if self.is_plaintext {
             server = Box::new(|router| server(router).plaintext());
         }

@@ -17,6 +17,8 @@ mod grpc;
 mod iroh;
 #[cfg(feature = "iroh")]
 pub(crate) mod key;
+#[cfg(feature = "monitor")]
+mod monitor;
 mod plan;
 mod running;
 mod service_runner;
@@ -28,6 +30,8 @@ pub(super) use self::iroh::IrohPlan;
 pub(crate) use endpoint::{Identity, Lookups, Sockets, bind};
 #[cfg(feature = "config")]
 pub(super) use error::BindError;
+#[cfg(feature = "monitor")]
+pub use monitor::Monitor;
 pub(crate) use plan::ServerPlan;
 pub use running::Running;
 pub use service_runner::ServiceRunner;

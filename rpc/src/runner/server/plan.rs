@@ -39,6 +39,11 @@ impl ServerPlan {
     /// Checks the migration, reads the key, and opens the sockets.
     pub(crate) async fn bind(mut self) -> Result<ServiceRunner, BindError> {
         let mode = self.mode();
+        #[cfg(feature = "grpc-connect")]
+        if self.grpc.routes.is_some() && !mode.serves(Transport::Grpc) {
+            let advice = "web routes need an address for HTTP: add `.grpc(\"127.0.0.1:8080\")`";
+            return Err(crate::Status::invalid_argument(advice).into());
+        }
         let mut runner = ServiceRunner::new(self.take_router(), mode);
         runner.grace = self.grace.unwrap_or(GRACE);
         runner.gates.is_enforced = self.migration.is_some();

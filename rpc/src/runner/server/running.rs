@@ -1,6 +1,6 @@
 //! [`Running`]: the handle of a started server, and its shutdown.
 
-#[cfg(feature = "grpc")]
+#[cfg(any(feature = "grpc", feature = "monitor"))]
 use std::net::SocketAddr;
 use std::{
     fmt,
@@ -38,6 +38,9 @@ pub struct Running {
     pub(crate) stop: CancellationToken,
     /// Replaces the grace period of the runner, if it is set before `stop` is cancelled.
     grace: Arc<OnceLock<Duration>>,
+    /// The monitors, which answer until the servers have stopped.
+    #[cfg(feature = "monitor")]
+    monitors: Arc<std::sync::Mutex<tokio::task::JoinSet<()>>>,
     /// Owns the servers, and ends after their shutdown.
     task: JoinHandle<()>,
 }
@@ -50,8 +53,12 @@ impl Running {
         default_grace: Duration,
     ) -> Self {
         let grace = Arc::new(OnceLock::new());
+        #[cfg(feature = "monitor")]
+        let monitors = Arc::<std::sync::Mutex<tokio::task::JoinSet<()>>>::default();
         Self {
             gates,
+            #[cfg(feature = "monitor")]
+            monitors: Arc::clone(&monitors),
             #[cfg(feature = "iroh")]
             iroh: handles.iroh.as_ref().map(|(served, _)| served.clone()),
             #[cfg(feature = "grpc")]
@@ -61,6 +68,11 @@ impl Running {
             task: spawn(async move {
                 stop.cancelled().await;
                 handles.shutdown(*grace.get_or_init(|| default_grace)).await;
+                #[cfg(feature = "monitor")]
+                {
+                    let mut monitors = std::mem::take(&mut *crate::platform::lock(&monitors));
+                    monitors.shutdown().await;
+                }
             }),
         }
     }
@@ -112,6 +124,18 @@ impl Running {
     #[must_use]
     pub fn grpc_addr(&self) -> Option<SocketAddr> {
         self.grpc.as_ref()?.address
+    }
+
+    /// Serves probes and metrics like [`Serve::monitor`](crate::setup::Serve::monitor), but adds no layer. Returns the address.
+    ///
+    /// # Errors
+    /// Fails if the address is malformed or in use.
+    #[cfg(feature = "monitor")]
+    pub fn monitor(&self, monitor: impl Into<super::Monitor>) -> Result<SocketAddr> {
+        let services = self.gates.router.without_layers();
+        let (address, serving) = monitor.into().bind(services, self.stop.clone())?;
+        crate::platform::lock(&self.monitors).spawn(serving);
+        Ok(address)
     }
 
     /// Returns the connected peers.

@@ -95,3 +95,5 @@ pub(crate) use self::{
     server::bind,
     socket::{ByteStream, byte_stream},
 };
+#[cfg(feature = "grpc-connect")]
+pub(crate) use server::Routes;

@@ -335,3 +335,22 @@ fn fields_with_similar_names_keep_their_values() {
         assert_eq!(message.to_json(encoded.into()).unwrap(), canonical);
     }
 }
+
+#[test]
+fn deep_and_wide_structs_are_converted_with_the_default_limits() {
+    let all = transcoder("google.protobuf.Struct");
+    let deep = [r#"{"a":"#.repeat(45), "}".repeat(45)].join("true");
+    let wide = format!(
+        r#"{{"a":[{}[]]}}"#,
+        r#"{"x":true,"y":null},"#.repeat(220_000)
+    );
+    for json in [deep, wide] {
+        assert!(
+            all.to_json(all.to_protobuf(json.as_bytes()).unwrap())
+                .unwrap()
+                == json
+        );
+    }
+    let twice = all.to_protobuf(br#"{"a":1,"a":2}"#).unwrap_err();
+    assert!(twice.message().contains("twice"), "{twice}");
+}

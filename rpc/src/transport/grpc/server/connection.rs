@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "grpc-connect")]
+use futures_util::future::Either;
 use tokio::{sync::SetOnce, time::sleep};
 
 use super::{
@@ -53,6 +55,9 @@ pub(crate) struct ConnectionContext {
     pub(crate) abort: Arc<SetOnce<()>>,
     #[cfg(feature = "grpc-web")]
     drains: AtomicBool,
+    /// Leads to the route that takes over this connection of HTTP/1.1 after the current response.
+    #[cfg(feature = "grpc-connect")]
+    pub(super) upgraded: std::sync::Mutex<Option<tokio::io::DuplexStream>>,
 }
 
 impl ConnectionContext {
@@ -108,6 +113,8 @@ impl ConnectionContext {
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
             drains: AtomicBool::new(false),
+            #[cfg(feature = "grpc-connect")]
+            upgraded: std::sync::Mutex::default(),
         };
         (Arc::new(connection), presence)
     }
@@ -220,6 +227,23 @@ impl ConnectionContext {
 
     /// Responds to a request.
     pub(crate) fn answer<B: ReceivedBody>(
+        &self,
+        admitted: Admitted,
+        request: http::Request<B>,
+    ) -> impl Future<Output = http::Response<ResponseBody>> {
+        #[cfg(feature = "grpc-connect")]
+        match &self.shared.routes {
+            Some(routes) if super::web::may_be_meant(&request) => {
+                // Boxed, so that the futures of calls stay small.
+                Either::Left(Box::pin(routes.answer(self, admitted, request)))
+            }
+            _ => Either::Right(self.answer_call(admitted, request)),
+        }
+        #[cfg(not(feature = "grpc-connect"))]
+        self.answer_call(admitted, request)
+    }
+
+    pub(super) fn answer_call<B: ReceivedBody>(
         &self,
         admitted: Admitted,
         request: http::Request<B>,

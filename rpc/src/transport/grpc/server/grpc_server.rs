@@ -9,8 +9,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-#[cfg(feature = "grpc-connect")]
-use super::connect::ConnectProtocol;
 #[cfg(feature = "grpc-web")]
 use super::web::Origins;
 use super::{
@@ -21,6 +19,8 @@ use super::{
     shutdown::MaxAge,
     state::ServerState,
 };
+#[cfg(feature = "grpc-connect")]
+use super::{connect::ConnectProtocol, route_service::Routes};
 use crate::platform;
 use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
@@ -67,6 +67,8 @@ pub struct GrpcServer {
     connect: Option<ConnectProtocol>,
     #[cfg(feature = "grpc-connect")]
     ignores_unknown_json: bool,
+    #[cfg(feature = "grpc-connect")]
+    routes: Option<Routes>,
 }
 
 impl GrpcServer {
@@ -113,6 +115,8 @@ impl GrpcServer {
             connect: None,
             #[cfg(feature = "grpc-connect")]
             ignores_unknown_json: false,
+            #[cfg(feature = "grpc-connect")]
+            routes: None,
         }
     }
 
@@ -232,8 +236,17 @@ impl GrpcServer {
         F: Future<Output = Result<prost_reflect::DescriptorPool>> + Send + 'static,
     {
         self.connect = Some(ConnectProtocol::new(forwarded));
-        self.web.get_or_insert_with(|| Origins::only([""; 0]));
+        self.web.get_or_insert(Origins::NONE);
         self
+    }
+
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn routes(mut self, routes: Routes) -> Self {
+        self.routes = Some(routes);
+        if self.connect.is_some() {
+            return self;
+        }
+        self.connect_protocol()
     }
 
     /// Sets whether the Connect protocol ignores unknown fields and enum values in JSON. The default is `false`.
@@ -344,13 +357,13 @@ impl GrpcServer {
         }
     }
 
-    /// Returns a tower service for another HTTP server, such as an axum application:
+    /// Returns a tower service for another HTTP server. Prefer `Serve::routes`, unless the program must keep that server. For axum:
     /// `app.fallback_service(GrpcServer::new(router).connect_protocol().into_service())`. For gRPC,
     /// axum needs its feature `http2`.
     ///
     /// The protocols, the services, the limits of messages and the total of memory apply. The other server is responsible
-    /// for connections, the number of calls, unread responses and the shutdown, so calls have no
-    /// [`Session`](crate::peers::Session). Handlers read the values of its layers with
+    /// for connections, the number of calls and unread responses, so calls have no
+    /// [`Session`](crate::peers::Session). Call [`MountedServer::shut_down`] when it begins to stop. Handlers read the values of its layers with
     /// [`Context::http_extension`](crate::Context::http_extension). A [`Peer`](crate::Peer) among these
     /// values becomes the caller.
     ///
@@ -367,6 +380,8 @@ impl GrpcServer {
     }
 
     fn into_state(self) -> Arc<ServerState> {
+        #[cfg(feature = "grpc-connect")]
+        let has_tls = self.has_tls();
         let options = MessageOptions::new(self.accept, self.send, self.max_request_bytes);
         let mut shared = ServerState::new(self.router, options, self.config, self.max_unread_bytes);
         shared.max_age = self.max_age;
@@ -376,6 +391,7 @@ impl GrpcServer {
         }
         #[cfg(feature = "grpc-connect")]
         {
+            (shared.routes, shared.has_tls) = (self.routes, has_tls);
             shared.connect = self
                 .connect
                 .map(|it| it.ignore_unknown(self.ignores_unknown_json));

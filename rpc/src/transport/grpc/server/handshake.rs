@@ -186,7 +186,7 @@ async fn take_place(
     if shared.web.is_some() && !io.is_http2() {
         platform::spawn(async move {
             http1::serve(&shared, io, caller, socket.0).await;
-            drop((place, open));
+            drop((place, shared, open));
         });
         return Ok(());
     }
@@ -203,7 +203,8 @@ async fn take_place(
         tracing::debug!(%peer, "a connection was opened");
         let result = http2::serve(&shared, io, caller, socket).await;
         tracing::debug!(%peer, ?result, "a connection ended");
-        drop((place, open));
+        // A shutdown waits for `open`, and must not return while this task still holds the services.
+        drop((place, shared, open));
     });
     Ok(())
 }

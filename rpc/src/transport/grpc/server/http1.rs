@@ -1,4 +1,4 @@
-//! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web and the Connect protocol are available.
+//! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web, the Connect protocol and web routes are available.
 
 use crate::dispatch::Terminal as _;
 use std::{
@@ -21,6 +21,8 @@ use http::{
 use http_body::{Body as HttpBody, Frame};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+#[cfg(feature = "grpc-connect")]
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, split};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::io::{InspectReader, InspectWriter};
 
@@ -94,7 +96,7 @@ async fn serve_calls(
         // As over HTTP/2, twice the limit leaves room for the headers that are not metadata.
         .max_headers(2 * shared.router.size_limits().metadata_entries())
         .max_buf_size(8 * shared.router.size_limits().metadata_bytes());
-    let mut http1 = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let mut http1 = builder.serve_connection(TokioIo::new(io), service);
     let mut shutdown = connection.shutdown(Duration::ZERO);
     let mut demoted = pin!(connection.caller.demoted().fuse());
     let (mut drains, mut cut) = (false, None);
@@ -117,14 +119,14 @@ async fn serve_calls(
         };
         select! {
             event = served => match event {
-                Event::Ended(Ok(())) => return,
+                Event::Ended(Ok(())) => break,
                 Event::Ended(Err(error)) => {
                     tracing::debug!(peer = %connection.peer, error = %OneLine(&error), "a connection broke");
                     return connection.session.close(&format!("the connection broke: {error}"));
                 }
                 Event::Idle => {
                     drains = false;
-                    http1.as_mut().graceful_shutdown();
+                    Pin::new(&mut http1).graceful_shutdown();
                 }
                 Event::Overdue => {
                     tracing::debug!(peer = %connection.peer, "an answer was not read within its deadline");
@@ -148,6 +150,25 @@ async fn serve_calls(
                 Step::Abort => connection.abort(),
                 Step::Close => return,
             },
+        }
+    }
+    #[cfg(feature = "grpc-connect")]
+    if let Some(pipe) = { lock(&connection.upgraded).take() } {
+        let http1::Parts { io, read_buf, .. } = http1.into_parts();
+        let (from_client, mut to_client) = split(io.into_inner());
+        let (mut from_route, mut to_route) = split(pipe);
+        let upload = async {
+            let _ = copy(&mut (&read_buf[..]).chain(from_client), &mut to_route).await;
+            let _ = to_route.shutdown().await;
+            // The route can send its last frames, but cannot keep a connection whose client has gone.
+            sleep(LINGER).await;
+        };
+        select! {
+            () = upload => {}
+            _ = copy(&mut from_route, &mut to_client) => {}
+            () = demoted => {}
+            () = shared.admission.shutdown().begun() => {}
+            _ = connection.session.closed() => {}
         }
     }
 }
@@ -250,7 +271,7 @@ async fn answer(
         })
         .await
     };
-    if connection.drains() {
+    if connection.drains() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }

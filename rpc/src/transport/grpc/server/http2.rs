@@ -113,7 +113,8 @@ where
     I: AsyncRead + AsyncWrite + Unpin,
 {
     let mut builder = server_builder(&shared.config, shared.router.size_limits());
-    if offers_link {
+    // WebSockets use the same extension.
+    if offers_link || shared.has_routes() {
         builder.enable_connect_protocol();
     }
     timeout(shared.config.handshake_timeout, builder.handshake(io))

@@ -77,9 +77,10 @@ impl InFlight {
 
     /// Finds out whether the response ends at the shutdown. Call the function when the handler has answered.
     pub(super) fn watch<'a>(&'a self, admitted: &mut Admitted) -> impl FnOnce() + use<'a> {
-        let streams = admitted
-            .method
-            .is_some_and(|method| method.shape.server_streams());
+        let streams = admitted.method.map_or_else(
+            || self.connection.shared.has_routes(),
+            |method| method.shape.server_streams(),
+        );
         let subscribed = streams.then(Subscribed::default);
         admitted.subscribed.clone_from(&subscribed);
         move || {

@@ -18,6 +18,10 @@ mod mounted;
 mod protocols;
 mod refusal;
 mod respond;
+#[cfg(feature = "grpc-connect")]
+mod route_service;
+#[cfg(feature = "grpc-connect")]
+mod routes;
 mod shutdown;
 mod state;
 mod tonic_service;
@@ -26,11 +30,15 @@ mod tower;
 mod unsent;
 #[cfg(feature = "grpc-web")]
 mod web;
+#[cfg(feature = "grpc-connect")]
+mod websocket;
 mod woken;
 
 #[cfg(unix)]
 pub(super) use self::listener::BACKLOG;
 pub(crate) use self::listener::bind;
+#[cfg(feature = "grpc-connect")]
+pub(crate) use self::route_service::Routes;
 pub(super) use self::tonic_service::{TonicService, answer_by_tonic};
 #[cfg(feature = "grpc-web")]
 pub use self::web::Origins;

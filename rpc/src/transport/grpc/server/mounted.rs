@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Method, StatusCode, header::ACCEPT};
+use http::{Method, StatusCode};
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
@@ -17,6 +17,14 @@ use crate::dispatch::BoxFuture;
 /// The tower service that [`GrpcServer::into_service`](super::GrpcServer::into_service) returns.
 #[derive(Clone, Debug)]
 pub struct MountedServer(pub(super) Arc<ServerState>);
+
+impl MountedServer {
+    /// Tells the handlers that the server shuts down, which ends their streams with
+    /// [`until_shutdown`](crate::Streaming::until_shutdown). A graceful shutdown of the other server would wait for these forever.
+    pub fn shut_down(&self) {
+        self.0.admission.drain(crate::platform::Instant::now());
+    }
+}
 
 impl<B> Service<http::Request<B>> for MountedServer
 where
@@ -51,6 +59,8 @@ fn answer(
         &request,
     );
     let is_page = matches!(*request.method(), Method::GET | Method::HEAD);
+    let query = request.uri().query().unwrap_or_default();
+    let is_call = query.split('&').any(|it| it.starts_with("encoding="));
     Box::pin(async move {
         let protocols = Protocols {
             shared: &shared,
@@ -62,10 +72,8 @@ fn answer(
             .answer(admitted, request, std::future::pending)
             .await;
         // As the fallback of an application, the server receives the requests for its missing pages.
-        if is_page
-            && response.status() == StatusCode::UNSUPPORTED_MEDIA_TYPE
-            && response.headers().contains_key(ACCEPT)
-        {
+        // A refusal of the layers would tell a browser that the page exists.
+        if is_page && !is_call {
             *response.status_mut() = StatusCode::NOT_FOUND;
         }
         Ok(response.map(Body::new))

@@ -141,6 +141,7 @@ impl<'a> Protocols<'a> {
         Some(connect::Server {
             protocol: self.shared.connect.as_ref()?,
             origins,
+            has_tls: self.shared.has_tls,
             router: self.router,
             options: &self.shared.options,
             peer: self.peer,
@@ -187,6 +188,8 @@ pub(crate) enum ResponseBody {
     Web(Box<WebBody<Self>>),
     #[cfg(feature = "grpc-connect")]
     Connect(Box<ConnectBody>),
+    #[cfg(feature = "grpc-connect")]
+    Route(TonicBody),
 }
 
 impl ResponseBody {
@@ -198,6 +201,8 @@ impl ResponseBody {
             Self::Web(body) => body.inner.deadline(),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(body) => body.deadline(),
+            #[cfg(feature = "grpc-connect")]
+            Self::Route(_) => None,
         }
     }
 
@@ -209,7 +214,7 @@ impl ResponseBody {
             #[cfg(feature = "grpc-web")]
             Self::Web(body) => body.inner.held_bytes(),
             #[cfg(feature = "grpc-connect")]
-            Self::Connect(_) => 0,
+            Self::Connect(_) | Self::Route(_) => 0,
         }
     }
 
@@ -221,6 +226,14 @@ impl ResponseBody {
             Self::Web(body) => body.inner.abort(status),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(body) => body.abort(&status),
+            #[cfg(feature = "grpc-connect")]
+            Self::Route(body) if body.is_end_stream() => {}
+            // The client must not take the part that has arrived for the whole.
+            #[cfg(feature = "grpc-connect")]
+            Self::Route(body) => {
+                let failure = futures_util::stream::iter([Err::<Frame<Bytes>, _>(status)]);
+                *body = TonicBody::new(http_body_util::StreamBody::new(failure));
+            }
         }
     }
 }
@@ -242,6 +255,8 @@ impl HttpBody for ResponseBody {
             Self::Connect(body) => body
                 .poll_chunk(cx)
                 .map(|chunk| Some(Ok(Frame::data(chunk?)))),
+            #[cfg(feature = "grpc-connect")]
+            Self::Route(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
         }
     }
 
@@ -253,6 +268,8 @@ impl HttpBody for ResponseBody {
             Self::Web(body) => body.is_end_stream(),
             #[cfg(feature = "grpc-connect")]
             Self::Connect(body) => body.has_ended(),
+            #[cfg(feature = "grpc-connect")]
+            Self::Route(body) => body.is_end_stream(),
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn serve_call(
             respond.send_reset(Reason::REFUSED_STREAM);
             return;
         }
-        if find(request.headers(), &CONTENT_TYPE).is_none() {
+        if find(request.headers(), &CONTENT_TYPE).is_none() && !connection.shared.has_routes() {
             Box::pin(skip(request.body_mut())).await;
         }
         let answered = call.watch(&mut admitted);

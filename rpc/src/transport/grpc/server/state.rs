@@ -26,6 +26,10 @@ pub(crate) struct ServerState {
     pub(crate) web: Option<super::web::Origins>,
     #[cfg(feature = "grpc-connect")]
     pub(crate) connect: Option<super::connect::ConnectProtocol>,
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) routes: Option<super::route_service::Routes>,
+    #[cfg(feature = "grpc-connect")]
+    pub(super) has_tls: bool,
     pub(crate) max_age: MaxAge,
     pub(crate) pending_connections: Arc<PendingConnections>,
     /// Limits the concurrent handshakes.
@@ -41,6 +45,14 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
+    #[allow(clippy::unused_self, reason = "routes are a feature")]
+    pub(super) const fn has_routes(&self) -> bool {
+        cfg_select! {
+            feature = "grpc-connect" => self.routes.is_some(),
+            _ => false,
+        }
+    }
+
     pub(super) fn max_silence(&self) -> std::time::Duration {
         KeepAlive::limit(self.config.keep_alive, self.router.max_silence)
     }
@@ -63,6 +75,10 @@ impl ServerState {
             web: None,
             #[cfg(feature = "grpc-connect")]
             connect: None,
+            #[cfg(feature = "grpc-connect")]
+            routes: None,
+            #[cfg(feature = "grpc-connect")]
+            has_tls: false,
             max_age: MaxAge::default(),
             pending_connections: PendingConnections::of_process(),
             handshakes: FairSemaphore::new(config.max_handshakes.max(1)),

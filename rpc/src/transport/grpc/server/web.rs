@@ -46,6 +46,9 @@ enum Allowed {
 }
 
 impl Origins {
+    #[cfg(feature = "grpc-connect")]
+    pub(super) const NONE: Self = Self(Allowed::Only(Vec::new()));
+
     /// Allows all pages, without cookies. Use this only for public services: any page can then call every service that the visitor's
     /// browser can reach.
     #[must_use]
@@ -83,31 +86,56 @@ impl Origins {
     /// Returns whether an admitted request may call a method with GET.
     ///
     /// Browsers send no origin to the host of the page, and its owner can let that name point to this server. So the host must be an
-    /// address, `localhost` or part of a listed origin.
-    pub(crate) fn allows_get(&self, request: &http::request::Parts) -> bool {
-        let Allowed::Only(origins) = &self.0 else {
+    /// address, `localhost` or part of a listed origin, unless a certificate proves it.
+    #[cfg(feature = "grpc-connect")]
+    pub(crate) fn allows_get(&self, request: &http::request::Parts, has_tls: bool) -> bool {
+        let is_cross_site = || fetched(&request.headers, "sec-fetch-site", "cross-site");
+        matches!(self.0, Allowed::Any)
+            || request.headers.contains_key(ORIGIN)
+            || !is_cross_site() && (has_tls || self.knows_host(&request.uri, &request.headers))
+    }
+
+    #[cfg(feature = "grpc-connect")]
+    fn knows_host(&self, uri: &http::Uri, block: &HeaderMap) -> bool {
+        // Browsers always name a host.
+        let (Allowed::Only(origins), Some(host)) = (&self.0, host(uri, block)) else {
             return true;
         };
-        let header = |name: &str| request.headers.get(name).map(HeaderValue::as_bytes);
-        if request.headers.contains_key(ORIGIN) {
-            return true;
-        }
-        if header("sec-fetch-site").is_some_and(|site| site == b"cross-site") {
-            return false;
-        }
-        let target = request.uri.authority().cloned();
-        // Browsers always name a host.
-        if target.is_none() && header("host").is_none() {
-            return true;
-        }
-        let target = target.or_else(|| http::uri::Authority::try_from(header("host")?).ok());
-        target.is_some_and(|target| {
-            let host = target.host().trim_matches(['[', ']']);
+        http::uri::Authority::try_from(host).is_ok_and(|target| {
             let mut listed = origins.iter().filter_map(|origin| origin.split_once("://"));
-            host == "localhost"
-                || host.parse::<std::net::IpAddr>().is_ok()
-                || listed.any(|(_, name)| target == *name)
+            crate::text::is_address(target.host()) || listed.any(|(_, name)| target == *name)
         })
+    }
+
+    /// Tells who has made a browser send a request. With TLS, the certificate proves the host name.
+    #[cfg(feature = "grpc-connect")]
+    pub(super) fn sender<B>(&self, request: &Request<B>, has_tls: bool) -> Sender {
+        let (uri, block) = (request.uri(), request.headers());
+        let scheme = if has_tls { "https://" } else { "http://" };
+        let is_own = |it: &HeaderValue| {
+            it.as_bytes()
+                .strip_prefix(scheme.as_bytes())
+                .is_some_and(|it| Some(it) == host(uri, block))
+        };
+        match block.get(ORIGIN) {
+            _ if !has_tls && !self.knows_host(uri, block) => Sender::UnknownHost,
+            // A page without a referrer posts its forms with the origin `null`.
+            Some(origin) if is_own(origin) || fetched(block, "sec-fetch-site", "same-origin") => {
+                Sender::OwnPage
+            }
+            // Only listed pages may act with the cookies of their visitors.
+            Some(origin) if self.grant(origin.clone()).is_some_and(|it| it.credentials) => {
+                Sender::Allowed
+            }
+            Some(_) => Sender::OtherPage,
+            // Other sites may link to a page, but not embed a part of it.
+            None if fetched(block, "sec-fetch-site", "cross-site")
+                && !fetched(block, "sec-fetch-dest", "document") =>
+            {
+                Sender::OtherPage
+            }
+            None => Sender::Allowed,
+        }
     }
 
     /// Returns the permissions of pages of this origin, or `None` if they may not call the server.
@@ -128,6 +156,50 @@ impl Origins {
             credentials,
         })
     }
+}
+
+/// The page behind a request to a server with routes.
+#[cfg(feature = "grpc-connect")]
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Sender {
+    OwnPage,
+    /// A listed page, a link, or a program that is no browser.
+    Allowed,
+    OtherPage,
+    UnknownHost,
+}
+
+#[cfg(feature = "grpc-connect")]
+impl Sender {
+    pub(super) fn check(self) -> crate::Result<()> {
+        Err(crate::Status::permission_denied(match self {
+            Self::OwnPage | Self::Allowed => return Ok(()),
+            Self::OtherPage => {
+                "pages of other origins may not use this server, unless `GrpcServer::web` lists them"
+            }
+            Self::UnknownHost => {
+                "the server does not know this host name: use its IP address or TLS, or list the origin in `GrpcServer::web`"
+            }
+        }))
+    }
+}
+
+#[cfg(feature = "grpc-connect")]
+fn host<'a>(uri: &'a http::Uri, block: &'a HeaderMap) -> Option<&'a [u8]> {
+    let authority = uri.authority().map(|it| it.as_str().as_bytes());
+    authority.or_else(|| block.get(http::header::HOST).map(HeaderValue::as_bytes))
+}
+
+/// Returns whether a browser has described its request with this value.
+#[cfg(feature = "grpc-connect")]
+fn fetched(block: &HeaderMap, name: &str, value: &str) -> bool {
+    block.get(name).is_some_and(|it| it == value)
+}
+
+/// Returns whether a request has a content type of gRPC-Web.
+#[cfg(feature = "grpc-connect")]
+pub(super) fn is_meant(block: &HeaderMap) -> bool {
+    format(block.get(CONTENT_TYPE)).is_some()
 }
 
 /// Origin of a call that was admitted. `None` if the caller is not a browser.
@@ -235,7 +307,7 @@ pub(crate) fn may_be_meant<B>(request: &Request<B>) -> bool {
 
 /// Joins cookie headers, which browsers may split over HTTP/2 ([RFC 9113, section
 /// 8.2.3](https://www.rfc-editor.org/rfc/rfc9113#section-8.2.3)).
-fn join_cookies(block: &mut HeaderMap) {
+pub(super) fn join_cookies(block: &mut HeaderMap) {
     let cookies: Vec<_> = block.get_all(COOKIE).iter().collect();
     if cookies.len() < 2 {
         return;
@@ -551,6 +623,7 @@ mod tests {
         );
     }
 
+    #[cfg(feature = "grpc-connect")]
     #[test]
     fn get_without_an_origin_needs_a_host_that_no_stranger_owns() {
         let listed = Origins::only(["https://app.example"]);
@@ -569,8 +642,12 @@ mod tests {
             ] {
                 let request = request.header("sec-fetch-site", site).body(()).unwrap();
                 let parts = request.into_parts().0;
-                assert_eq!(listed.allows_get(&parts), is_allowed, "{host} {site}");
-                assert!(Origins::any().allows_get(&parts));
+                assert_eq!(
+                    listed.allows_get(&parts, false),
+                    is_allowed,
+                    "{host} {site}"
+                );
+                assert!(Origins::any().allows_get(&parts, false));
             }
         }
     }

@@ -15,7 +15,7 @@ use tonic::body::Body as TonicBody;
 use super::{
     format::Format,
     get,
-    request::{Messages, translate},
+    request::{Messages, VERSION, translate},
     response::ConnectBody,
     schema::ConnectProtocol,
 };
@@ -47,6 +47,7 @@ pub(crate) fn is_meant<B>(request: &http::Request<B>) -> bool {
 pub(crate) struct Server<'a> {
     pub(crate) protocol: &'a ConnectProtocol,
     pub(crate) origins: &'a Origins,
+    pub(crate) has_tls: bool,
     pub(crate) router: &'a Router,
     pub(crate) options: &'a MessageOptions,
     pub(crate) peer: &'a Peer,
@@ -167,7 +168,10 @@ impl Server<'_> {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let (mut parts, body) = request.into_parts();
-        let is_foreign_get = parts.method == Method::GET && !self.origins.allows_get(&parts);
+        let is_foreign_get =
+            parts.method == Method::GET && !self.origins.allows_get(&parts, self.has_tls);
+        // Clients that were generated from the schema name the version of the protocol, and need the canonical JSON of serde types.
+        let is_plain = !format.is_web && !parts.headers.contains_key(VERSION);
         let accepted = parts
             .headers
             .remove(format.accept_encoding())
@@ -243,6 +247,7 @@ impl Server<'_> {
             claim_in_advance(&described.method, &mut request);
         }
 
+        request.state.rare_mut().is_plain_json = is_plain && format.is_json;
         let factor = if format.is_json {
             MAX_JSON_BYTES / MAX_MESSAGE_BYTES
         } else {
@@ -261,14 +266,20 @@ impl Server<'_> {
                 described
                     .requests
                     .clone()
+                    .expand_cbor(is_plain)
                     .ignore_unknown(self.protocol.ignores_unknown)
                     .max_message_bytes(limit_bytes)
                     .max_decoded_bytes(decoded_bytes)
             }),
             limit_bytes,
         });
-        let json =
-            json.map(|described| described.responses.clone().max_decoded_bytes(decoded_bytes));
+        let json = json.map(|described| {
+            described
+                .responses
+                .clone()
+                .expand_cbor(is_plain)
+                .max_decoded_bytes(decoded_bytes)
+        });
         let body = ConnectBody::new(
             json,
             self.options.response_encoding(accepted.as_ref()),

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use prost_reflect::MethodDescriptor;
 use prost_types::method_options::IdempotencyLevel;
 
-use super::format::Format;
+use super::{format::Format, request::VERSION};
 use crate::status::{Result, Status};
 
 /// Returns whether a method may be called with GET.
@@ -36,9 +36,12 @@ pub(super) fn take_message(parts: &mut Parts) -> Result<Bytes> {
     let invalid = |what| Status::invalid_argument(format!("the query needs {what}"));
     let uri = parts.uri.clone();
     let get = |name| parameter(uri.query().unwrap_or_default(), name);
-    if get("connect").is_some_and(|it| it != b"v1") {
-        return Err(invalid("connect=v1"));
-    }
+    // Caches tell responses apart by their URL, so only the query may select the form of the JSON.
+    match get("connect").as_deref() {
+        None => parts.headers.remove(VERSION),
+        Some(b"v1") => parts.headers.insert(VERSION, 1.into()),
+        Some(_) => return Err(invalid("connect=v1")),
+    };
     parts.headers.remove(CONTENT_ENCODING);
     if let Some(name) = get("compression") {
         let name = HeaderValue::try_from(name).map_err(|_| invalid("the name of a compression"))?;

@@ -13,6 +13,7 @@ mod schema;
 
 pub(super) use self::{
     call::{Server, is_meant},
+    request::VERSION,
     response::ConnectBody,
 };
 pub(crate) use schema::ConnectProtocol;

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{
-    HeaderMap,
+    HeaderMap, HeaderName,
     header::{EXPECT, PROXY_AUTHORIZATION},
 };
 use http_body::Body as HttpBody;
@@ -28,6 +28,8 @@ use crate::{
     },
 };
 
+pub(crate) const VERSION: HeaderName = HeaderName::from_static("connect-protocol-version");
+
 /// Replaces the headers of the protocol with those of gRPC.
 pub(super) fn translate(block: &mut HeaderMap, format: Format) -> Result<()> {
     if format.is_web {
@@ -36,10 +38,7 @@ pub(super) fn translate(block: &mut HeaderMap, format: Format) -> Result<()> {
     for name in [GRPC_ENCODING, GRPC_TIMEOUT, EXPECT, PROXY_AUTHORIZATION] {
         block.remove(name);
     }
-    if block
-        .remove("connect-protocol-version")
-        .is_some_and(|version| version != "1")
-    {
+    if block.remove(VERSION).is_some_and(|version| version != "1") {
         return Err(Status::invalid_argument(
             "connect-protocol-version must be 1",
         ));

@@ -111,6 +111,11 @@ impl ConnectBody {
         body.with_head(format, HeaderMap::new())
     }
 
+    /// Returns the answer to a request that does not reach its web route.
+    pub(crate) fn refusal(status: &Status) -> http::Response<Self> {
+        Self::failed(Format::JSON, status, SizeLimits::new())
+    }
+
     /// Returns an HTTP error with the status as JSON.
     pub(super) fn error(http_status: StatusCode, status: &Status) -> http::Response<Self> {
         Self::error_within(http_status, status, SizeLimits::new())
