@@ -295,22 +295,30 @@ fn adapt_to_path<L: Link>(
 }
 
 /// The time until which calls are spread. It grows with the length of the losses, because spread calls share fewer packets and take
-/// nearly three times the processor time. A single burst then has a short effect.
+/// nearly three times the processor time. A burst of a second, which touches two intervals, does not start the spreading.
 #[derive(Default)]
-struct Spreading(Option<Instant>);
+struct Spreading {
+    until: Option<Instant>,
+    has_begun: bool,
+}
 
 impl Spreading {
     /// Counts an interval that has ended, and returns whether calls are spread in the next one.
     fn update(&mut self, is_lossy: bool, interval: Duration) -> bool {
         let now = Instant::now();
         let mut left = self
-            .0
+            .until
             .map_or(Duration::ZERO, |end| end.saturating_duration_since(now));
         if is_lossy {
             left = left.saturating_add(interval.saturating_mul(SPREAD_INTERVALS));
-            self.0 = Some(now + left.min(MAX_SPREAD_TIME));
+            self.until = Some(now + left.min(MAX_SPREAD_TIME));
         }
-        !left.is_zero()
+        let is_lasting = left
+            > interval
+                .saturating_mul(2 * SPREAD_INTERVALS)
+                .min(MAX_SPREAD_TIME);
+        self.has_begun = is_lasting || self.has_begun && !left.is_zero();
+        self.has_begun
     }
 }
 
@@ -321,11 +329,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn calls_are_spread_for_a_time_that_grows_with_the_losses() {
         const SECOND: Duration = Duration::from_secs(1);
-        for (lossy, expected) in [(0, 0), (1, 2), (5, 10), (100, 29)] {
+        for (lossy, expected) in [(0, 0), (1, 0), (2, 0), (3, 6), (5, 10), (100, 29)] {
             let (mut spreading, mut after) = (Spreading::default(), 0);
             for second in 0..lossy + 60 {
                 let is_spread = spreading.update(second < lossy, SECOND);
-                assert!(is_spread || second >= lossy);
+                assert!(is_spread == (second >= 2) || second >= lossy);
                 after += u32::from(is_spread && second >= lossy);
                 sleep(SECOND).await;
             }
