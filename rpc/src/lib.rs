@@ -188,6 +188,8 @@ pub mod checks {
 pub mod internal {
     #[cfg(feature = "config")]
     pub use crate::duration::parse as parse_duration;
+    #[cfg(feature = "monitor")]
+    pub use crate::text::is_from_foreign_page;
     pub use crate::{
         platform::small_file,
         proto::{

@@ -2,7 +2,7 @@
 
 mod error_log;
 mod explain;
-#[cfg(any(feature = "grpc-connect", feature = "monitor"))]
+#[cfg(any(feature = "grpc", feature = "monitor"))]
 mod host;
 mod log_limiter;
 mod one_line;
@@ -12,8 +12,10 @@ pub(crate) use error_log::log_error;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use explain::not_bound;
 pub(crate) use explain::{no_answer, warn};
-#[cfg(any(feature = "grpc-connect", feature = "monitor"))]
+#[cfg(feature = "grpc")]
 pub(crate) use host::is_address;
+#[cfg(feature = "monitor")]
+pub use host::is_from_foreign_page;
 pub use log_limiter::LogLimiter;
 pub use one_line::OneLine;
 pub use secrets::without_secrets;

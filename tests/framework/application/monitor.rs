@@ -100,6 +100,9 @@ async fn neither_idle_clients_nor_foreign_pages_get_in_the_way() {
         (&[host][..], 200),
         (&[languages], 200),
         (&[host, languages], 403),
+        (&[host, ("user-agent", "Mozilla/5.0")], 403),
+        (&[host, ("user-agent", "Prometheus/3.5")], 200),
+        (&[("host", "LocalHost.:9090"), languages], 200),
     ] {
         let asked = request("GET /metrics", headers, "");
         assert_eq!(

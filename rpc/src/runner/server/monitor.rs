@@ -19,7 +19,7 @@ use crate::{
     runner::probe::is_serving,
     server::Router,
     status::{OneLine, Result, Status},
-    text::is_address,
+    text::is_from_foreign_page,
 };
 
 /// Settings of [`Serve::monitor`](crate::setup::Serve::monitor). An address, such as `"0.0.0.0:9090"`, converts to this type.
@@ -78,7 +78,9 @@ impl Monitor {
             ("/readyz", ..) if is_ready.await => (StatusCode::OK, "ready\n".into()),
             ("/readyz", ..) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".into()),
             (_, Some(pages), _) => return pages(request).await,
-            _ if is_from_foreign_page(&request) => (StatusCode::FORBIDDEN, FOREIGN_HOST.into()),
+            (path @ "/metrics", ..) if is_from_foreign_page(path, &request.headers, |_| false) => {
+                (StatusCode::FORBIDDEN, FOREIGN_HOST.into())
+            }
             ("/metrics", _, Some(metrics)) => (StatusCode::OK, metrics.render()),
             _ => (
                 StatusCode::NOT_FOUND,
@@ -107,14 +109,6 @@ impl fmt::Debug for Monitor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Monitor").field(&self.address).finish()
     }
-}
-
-/// The owner of a web page can let its name point to this server. Prometheus uses any name, but sends no list of languages.
-fn is_from_foreign_page(request: &Parts) -> bool {
-    let host = request.headers.get(header::HOST);
-    let host = host.and_then(|it| http::uri::Authority::try_from(it.as_bytes()).ok());
-    request.headers.contains_key(header::ACCEPT_LANGUAGE)
-        && !host.is_some_and(|it| is_address(it.host()))
 }
 
 async fn accept(listener: TcpListener, shared: Arc<(Monitor, Router, CancellationToken)>) {

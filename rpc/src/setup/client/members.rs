@@ -97,8 +97,7 @@ impl Connect for Arc<Members> {
                 let connection = self.grpc(peer)?.connect(peer).await?;
                 // Other servers do not name themselves. Their address identifies them, unless a proxy may
                 // choose the server by its name.
-                let is_address =
-                    peer.host() == "localhost" || peer.host().parse::<std::net::IpAddr>().is_ok();
+                let is_address = crate::text::is_address(peer.host());
                 let address = connection
                     .remote_addr()
                     .filter(|_| is_address && matches!(peer.proxy(), Ok(None)));
