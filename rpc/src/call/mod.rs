@@ -67,7 +67,7 @@ pub use payload::Encoding;
 pub(crate) use payload::Streaming;
 pub(crate) use payload::check_size;
 pub use payload::{Amount, Batch, Body, BodyStream, Part, Sender};
-pub(crate) use payload::{Coding, Compression, Encoded, check_metadata, encode};
+pub(crate) use payload::{Coding, Compression, Encoded, blamed, check_metadata, encode};
 pub(crate) use payload::{Compressed, encoding};
 pub(crate) use peer::Peer;
 pub(crate) use reroute::{Reroute, RerouteSignal};

@@ -23,7 +23,8 @@ use crate::{
     agreement::mark_compared,
     call::{
         Body, BodyStream, CallError, CallState, Charge, Codec, Coding, Context, Decoding, Encoded,
-        Expiry, Extensions, Method, Request, Response, Side, Streaming, catch, check_metadata,
+        Expiry, Extensions, Method, Request, Response, Side, Streaming, blamed, catch,
+        check_metadata,
     },
     dispatch::BoxFuture,
     metadata::Metadata,
@@ -299,18 +300,24 @@ impl Call {
         };
         self.decoding
             .track(len_bytes, payer, || recipient.decodes(decode))
-            .map_err(|status| blamed(state, status))
+            .map_err(|status| blamed(is_plain_json(state), status))
     }
 
     fn read_stream<Q: Send + 'static, E: CallError>(&mut self) -> Streaming<Q, E> {
+        let body = yielding(mem::replace(&mut self.body, Body::empty()));
+        let state = self.state();
         Streaming::from_body(
-            yielding(mem::replace(&mut self.body, Body::empty())),
+            body,
             self.codec,
             self.request_sizes(),
             self.method.path,
             Coding::of_requests(self.method),
         )
-        .of_requests(payer(self.state(), self.method), recipient(self.state()))
+        .of_requests(
+            payer(state, self.method),
+            recipient(state),
+            is_plain_json(state),
+        )
     }
 
     #[inline(always)]
@@ -500,14 +507,8 @@ impl Drop for HandlerContext {
     }
 }
 
-/// A request that cannot be decoded is a fault of the client's library, unless a person has written it.
-#[cold]
-fn blamed(state: &CallState, status: Status) -> Status {
-    if status.code() == crate::Code::Internal && state.rare().is_some_and(|rare| rare.is_plain_json)
-    {
-        return Status::invalid_argument(status.message());
-    }
-    status
+fn is_plain_json(state: &CallState) -> bool {
+    state.rare().is_some_and(|rare| rare.is_plain_json)
 }
 
 /// Returns an empty charge for the decoded requests of a call. The layers have admitted the call, so it may use the reserve of its method.

@@ -54,7 +54,7 @@ pub(crate) async fn fetch(
     let body = body.collect().await.unwrap().to_bytes();
     (
         head.status.as_u16(),
-        String::from_utf8(body.into()).unwrap(),
+        String::from_utf8_lossy(&body).into_owned(),
     )
 }
 

@@ -1,7 +1,7 @@
 //! Plain JSON for serde types, and for the state of a server.
 
 use blixard_rpc::{
-    Result, Router, iroh_service, middleware::Measure, observe::Metrics, serve,
+    Result, Router, Streaming, iroh_service, middleware::Measure, observe::Metrics, serve,
     transport::grpc::GrpcServer,
 };
 use http::Version;
@@ -21,6 +21,10 @@ trait Jobs {
     #[rpc(no_side_effects)]
     async fn echo(&self, job: Job) -> Result<Job> {
         Ok(job)
+    }
+    async fn submit(&self, mut jobs: Streaming<Job>) -> Result<()> {
+        while jobs.next().await.transpose()?.is_some() {}
+        Ok(())
     }
 }
 
@@ -68,6 +72,16 @@ async fn curl_gets_plain_json_and_generated_clients_get_the_canonical_form() {
     }
     let (status, text) = post(&[], r#"{"job": {"name": "a"}}"#).await;
     assert!(status == 400 && text.contains("size"), "{text}");
+
+    let item = r#"{"value": {"name": "a"}}"#;
+    let framed = format!("\0\0\0\0{}{item}", char::from(item.len() as u8));
+    let headers = [("content-type", "application/connect+json")];
+    let streamed = request("POST /Jobs/Submit", &headers, &framed);
+    let (_, text) = fetch(address, Version::HTTP_11, streamed).await;
+    assert!(
+        text.contains("invalid_argument") && text.contains("size"),
+        "{text}"
+    );
 }
 
 #[tokio::test]

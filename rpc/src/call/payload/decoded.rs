@@ -33,6 +33,7 @@ pub(super) struct Decoded<T> {
     /// An empty charge of the caller, if the items are requests.
     pub(super) payer: Option<Charge>,
     pub(super) recipient: Recipient,
+    pub(super) is_plain_json: bool,
 }
 
 /// The part of [`Decoded`] that does not depend on the type of the items.
@@ -61,6 +62,7 @@ impl<T> Decoded<T> {
             decoding: Decoding::default(),
             payer: None,
             recipient: Recipient::Caller,
+            is_plain_json: false,
         }
     }
 
@@ -96,7 +98,7 @@ impl<T> Decoded<T> {
             Ok(item) => Poll::Ready(Some(Ok(item))),
             Err(status) => {
                 self.messages.discard();
-                Poll::Ready(Some(Err(error(status))))
+                Poll::Ready(Some(Err(error(blamed(self.is_plain_json, status)))))
             }
         }
     }
@@ -104,6 +106,15 @@ impl<T> Decoded<T> {
     pub(super) fn take_trailers(&mut self) -> Metadata {
         self.messages.body.take_trailers()
     }
+}
+
+/// A request that cannot be decoded is a fault of the client's library, unless a person has written it as plain JSON.
+#[cold]
+pub(crate) fn blamed(is_plain_json: bool, status: Status) -> Status {
+    if is_plain_json && status.code() == crate::Code::Internal {
+        return Status::invalid_argument(status.message());
+    }
+    status
 }
 
 impl Messages {

@@ -21,6 +21,7 @@ pub use batch::{Amount, Batch};
 pub use body::{Body, BodyStream, Part};
 pub use channel::Sender;
 pub(crate) use compression::{Compressed, Compression};
+pub(crate) use decoded::blamed;
 pub(crate) use encode::check_size;
 pub(crate) use encode::{Coding, check_metadata, encode};
 pub(crate) use encoded::Encoded;

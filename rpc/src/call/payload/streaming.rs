@@ -227,9 +227,15 @@ impl<T, E> Streaming<T, E> {
     }
 
     /// Decodes the items as requests, and charges them to the caller of a server.
-    pub(crate) fn of_requests(mut self, payer: Option<Charge>, recipient: Recipient) -> Self {
+    pub(crate) fn of_requests(
+        mut self,
+        payer: Option<Charge>,
+        recipient: Recipient,
+        is_plain_json: bool,
+    ) -> Self {
         if let Source::Wire(items, _) = self.source.get_mut() {
             (items.payer, items.recipient) = (payer, recipient);
+            items.is_plain_json = is_plain_json;
         }
         self
     }

@@ -247,7 +247,9 @@ impl Server<'_> {
             claim_in_advance(&described.method, &mut request);
         }
 
-        request.state.rare_mut().is_plain_json = is_plain && format.is_json;
+        if is_plain && format.is_json {
+            request.state.rare_mut().is_plain_json = true;
+        }
         let factor = if format.is_json {
             MAX_JSON_BYTES / MAX_MESSAGE_BYTES
         } else {
