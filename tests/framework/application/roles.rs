@@ -2,7 +2,7 @@
 
 use blixard_harness::folder::Folder;
 use blixard_rpc::{
-    Code, Context, Result, Router, iroh_service,
+    Code, Context, Layer, Memory, Result, Router, iroh_service,
     middleware::{Authorize, CallPolicy, MethodPolicy, Role, Roles},
     serve,
     setup::Serving,
@@ -132,4 +132,34 @@ fn a_call_policy_names_methods_that_exist() {
             .message()
             .contains("shop.v1.Shop/Buy")
     );
+}
+
+#[tokio::test]
+async fn a_misspelt_entry_of_a_call_policy_fails_the_calls_of_its_service() {
+    for (name, is_mistake) in [
+        ("shop.v1.Shop", false),
+        ("shop.v1.Shop/Purchase", false),
+        ("shop.v2.Shop/Buy", false),
+        ("shop.v1.Shopping/Buy", false),
+        ("shop.v1.Shop/Buy", true),
+        ("shop.v1.Shop/purchase", true),
+        ("Shop/Purchase", true),
+        ("Shop", true),
+    ] {
+        let retried = MethodPolicy::new().retry(3, [Code::Unavailable]);
+        let policy = CallPolicy::new()
+            .all(retried)
+            .path(name, MethodPolicy::new());
+        let shop = ShopClient::new(policy.layer(Memory::new(ShopServer::new(()))));
+        match shop.buy().await {
+            Ok(()) => assert!(!is_mistake, "{name}"),
+            Err(status) => {
+                assert!(
+                    is_mistake && status.message().contains(name),
+                    "{name}: {status}"
+                );
+                assert_eq!(status.code(), Code::InvalidArgument);
+            }
+        }
+    }
 }

@@ -1,6 +1,10 @@
 //! [`CallPolicy`]: selects the settings of a call by its method.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ptr,
+    sync::{Arc, OnceLock},
+};
 
 use super::method::MethodPolicy;
 use crate::{
@@ -8,14 +12,18 @@ use crate::{
     dispatch::{Channel, Dispatch, Layer, LayerState},
     method::ServiceDescriptor,
     middleware::deadline::{Deadline, Deadlined},
+    registry::Registry,
     retry::{Retrying, Throttle, respond_early},
-    status::Result,
+    status::{Result, Status},
 };
 
 /// Layer of a client that sets deadlines, retries and hedging for services and methods.
 ///
 /// The most specific entry applies alone: that of the method, of its service, or of all. With the feature
 /// `json`, `CallPolicy::from_json` reads the service config of gRPC.
+///
+/// The calls of a generated client fail with `INVALID_ARGUMENT` if an entry names a method that its service lacks, or names the
+/// service without its package. Otherwise a misspelt exception would leave its method to the retries of a wider entry.
 ///
 /// # Examples
 /// ```no_run
@@ -72,26 +80,10 @@ impl CallPolicy {
     /// # Errors
     /// Returns `INVALID_ARGUMENT` with the first name that matches nothing.
     pub fn check(self, services: &[&ServiceDescriptor]) -> Result<Self> {
-        let mut names = services
-            .iter()
-            .flat_map(|service| {
-                let methods = service
-                    .methods
-                    .iter()
-                    .map(|it| it.path.trim_start_matches('/'));
-                methods.chain([service.name])
-            })
-            .collect::<Vec<_>>();
-        names.push("");
-        match self
-            .methods
-            .keys()
-            .find(|name| !names.contains(&name.as_str()))
-        {
+        let exists = |name: &str| name.is_empty() || services.iter().any(|it| has(it, name));
+        match self.methods.keys().find(|name| !exists(name)) {
             None => Ok(self),
-            Some(name) => Err(crate::Status::invalid_argument(format!(
-                "the call policy names {name:?}, but no such service or method exists"
-            ))),
+            Some(name) => Err(unknown(name)),
         }
     }
 
@@ -147,6 +139,7 @@ impl Layer for CallPolicy {
                 .map(|(name, it)| (name.clone(), apply(it)))
                 .collect(),
             inner: apply(self.methods.get("").unwrap_or(&MethodPolicy::new())),
+            checked: Registry::new(),
         })
     }
 }
@@ -200,19 +193,51 @@ struct ByMethod {
     methods: BTreeMap<String, Deadlined<Repeated>>,
     /// Takes the calls of all other methods.
     inner: Deadlined<Repeated>,
+    /// The result of [`Self::check`] for each service that was called, by the address of its descriptor.
+    checked: Registry<usize, OnceLock<Result<()>>>,
+}
+
+impl ByMethod {
+    /// Checks the entries that are meant for `service`. A policy may also have entries for other services.
+    fn check(&self, service: &ServiceDescriptor) -> Result<()> {
+        let is_meant = |name: &str| {
+            let named = name.split('/').next();
+            named == Some(service.name) || named == service.name.rsplit('.').next()
+        };
+        let mut names = self.methods.keys();
+        let misspelt = names.find(|name| is_meant(name) && !has(service, name));
+        misspelt.map_or(Ok(()), |name| Err(unknown(name)))
+    }
 }
 
 impl Dispatch for ByMethod {
-    fn dispatch(&self, request: Request) -> impl Future<Output = Result<Response>> + Send {
+    async fn dispatch(&self, request: Request) -> Result<Response> {
+        if let Some(method) = request.method.descriptor() {
+            let service = method.service();
+            let checked = self.checked.of(ptr::from_ref(service).addr());
+            checked.get_or_init(|| self.check(service)).clone()?;
+        }
         let name = request.method.path().trim_start_matches('/');
         let entry = self
             .methods
             .get(name)
             .or_else(|| self.methods.get(name.split_once('/')?.0));
-        entry.unwrap_or(&self.inner).dispatch(request)
+        entry.unwrap_or(&self.inner).dispatch(request).await
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {
         Some(&self.inner)
     }
+}
+
+/// Returns whether `name` is that of the service, or of one of its methods.
+fn has(service: &ServiceDescriptor, name: &str) -> bool {
+    let mut paths = service.methods.iter().map(|it| it.path);
+    name == service.name || paths.any(|path| path.trim_start_matches('/') == name)
+}
+
+fn unknown(name: &str) -> Status {
+    Status::invalid_argument(format!(
+        "the call policy names {name:?}, but no such service or method exists; an entry has the form package.Service/Method"
+    ))
 }
