@@ -109,13 +109,14 @@ impl GrpcSection {
         #[cfg(feature = "grpc-tls")]
         let tls = self.tls.as_ref().map(TlsSettings::read).transpose()?;
         let section = self.clone();
-        Ok(move |router| {
+        Ok(move |router: Router| {
+            let pings = section.limits.keep_alive(router.max_silence);
             let mut server = GrpcServer::with_config(router, section.limits.config());
             // `GrpcConfig` cannot tell these two from their defaults, with which the limits of the router apply.
             if let Some(max) = section.limits.max_message_bytes {
                 server = server.max_request_bytes(max.get());
             }
-            if let Some(pings) = section.limits.keep_alive() {
+            if let Some(pings) = pings {
                 server = server.keep_alive(pings);
             }
             if section.plaintext.is_some_and(Parsed::get) {
@@ -189,13 +190,15 @@ impl LimitsSection {
             config.max_calls_per_connection = max.get() as u32;
         }
         replace(&mut config.handshake_timeout, self.handshake_timeout);
-        config.keep_alive = self.keep_alive().or(config.keep_alive);
         config
     }
 
-    fn keep_alive(&self) -> Option<KeepAlive> {
+    /// Returns the pings of a server with this limit of silence, if the file changes them.
+    pub(super) fn keep_alive(&self, max_silence: Option<Duration>) -> Option<KeepAlive> {
         self.keep_alive.or(self.keep_alive_timeout)?;
-        let mut pings = KeepAlive::default();
+        let mut pings = max_silence
+            .map(KeepAlive::within)
+            .or_else(|| GrpcConfig::default().keep_alive)?;
         replace(&mut pings.interval, self.keep_alive);
         replace(&mut pings.timeout, self.keep_alive_timeout);
         Some(pings)

@@ -80,13 +80,16 @@ fn the_documentation_shows_the_defaults() {
 
 #[cfg(feature = "grpc")]
 #[test]
-fn an_interval_of_pings_alone_lowers_their_timeout() {
+fn an_interval_of_pings_alone_keeps_their_timeout() {
     let config = parse("mode = 'iroh'\ngrpc.limits.keep_alive = '1m'", &[]).unwrap();
-    let pings = config.grpc.limits.config().keep_alive.unwrap();
-    assert_eq!(
-        (pings.interval.as_secs(), pings.timeout.as_secs()),
-        (60, 10)
-    );
+    for (max_silence, timeout) in [(None, 75), (Some(9), 9)] {
+        let pings = config
+            .grpc
+            .limits
+            .keep_alive(max_silence.map(Duration::from_secs));
+        let seconds = pings.map(|it| (it.interval.as_secs(), it.timeout.as_secs()));
+        assert_eq!(seconds, Some((60, timeout)));
+    }
 }
 
 #[cfg(feature = "iroh")]
