@@ -16,7 +16,8 @@ use crate::{
 /// check that the server has no health service.
 ///
 /// A server with this layer does not ask its clients for its ticket. It also asks the authorizer
-/// which connections it lists and calls.
+/// which connections it lists and calls. If the authorizer permits all methods to a stranger, a server that other hosts can reach starts
+/// only with [`Router::allow_everyone`](crate::Router::allow_everyone).
 ///
 /// ```
 /// use blixard_rpc::{Result, Router, Status, middleware::{Authorize, Caller}};

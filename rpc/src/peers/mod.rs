@@ -25,6 +25,8 @@ pub(crate) use revocable::Revocable;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use rule::JOIN_PATH;
 pub(crate) use rule::Rule;
+#[cfg(feature = "iroh")]
+pub(crate) use rule::unknown_key;
 pub(crate) use session::Offer;
 pub use session::Session;
 

@@ -188,6 +188,14 @@ impl ConnectedPeers {
         self.store_in(StateFile::at(path.into()))
     }
 
+    /// Reports the revocations that no file keeps from now on.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn expect_file(&self) {
+        self.revocations
+            .expects_file
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     #[cfg(feature = "grpc-tls")]
     pub(crate) fn is_stored(&self) -> bool {
         self.revocations.is_stored()

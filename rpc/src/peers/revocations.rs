@@ -7,7 +7,10 @@ use std::{
     collections::HashMap,
     io,
     net::IpAddr,
-    sync::{Mutex, PoisonError, RwLock},
+    sync::{
+        Mutex, PoisonError, RwLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
@@ -25,6 +28,8 @@ pub(super) struct Revocations {
     reasons: RwLock<HashMap<Peer, String>>,
     /// One for each server that shares the list. Locked during a whole change, so that the files have the changes in their order. Checks of callers never wait for the disk.
     files: Mutex<Vec<StateFile>>,
+    /// Whether a server with this list is found by its address, so that its clients return after a restart.
+    pub(super) expects_file: AtomicBool,
     on_revoked: Notify,
 }
 
@@ -35,6 +40,11 @@ impl Revocations {
         let before = self.change(|reasons| reasons.insert(peer.clone(), reason.to_owned()));
         self.on_revoked.notify_waiters();
         let line = line_of(peer, reason).filter(|_| before.as_deref() != Some(reason));
+        if line.is_some() && files.is_empty() && self.expects_file.load(Relaxed) {
+            warn(&format!(
+                "the revocation of {peer} ends with this process, because the server has no key file: name a file with `store_revocations`"
+            ));
+        }
         for (file, line) in files.iter().filter_map(|file| Some((file, line.as_ref()?))) {
             // The line break ends a line that an editor has left open.
             if !file.append(&format!("\n{line}")).unwrap_or(false)

@@ -49,7 +49,7 @@ impl Rule {
         };
         // The stranger is of the same kind, because a rule may open a method to all callers with a key.
         let stranger = empty(match &connection.peer {
-            Some(Peer::Key(_)) => Peer::Key([0; 32].map(|_| random_u64() as u8)),
+            Some(Peer::Key(_)) => unknown_key(),
             _ => Peer::Unknown,
         });
         let join = proof(Method::Path(JOIN_PATH.into()));
@@ -67,6 +67,30 @@ impl Rule {
         }
         None
     }
+
+    /// Returns whether the rule at once permits everything to a new caller. A rule that has to wait counts as one that refuses.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(super) fn permits_everything(&self, stranger: &Arc<Arrival>) -> bool {
+        use futures_util::FutureExt as _;
+
+        let own = self.methods.iter().map(|method| Method::Known(method));
+        let mut methods = [Method::Path(JOIN_PATH.into())].into_iter().chain(own);
+        methods.all(|method| {
+            let authorizers = self.authorizers.clone();
+            let question = Proof {
+                authorizers,
+                method,
+            };
+            // The budget of the task must not make a rule wait.
+            let answer = tokio::task::coop::unconstrained(question.check(stranger));
+            matches!(answer.now_or_never(), Some(Ok(())))
+        })
+    }
+}
+
+/// Returns a key that no rule can know.
+pub(crate) fn unknown_key() -> Peer {
+    Peer::Key([0; 32].map(|_| random_u64() as u8))
 }
 
 impl Proof {

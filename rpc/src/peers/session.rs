@@ -185,9 +185,14 @@ impl Session {
         self.0.on_change.notified().await;
     }
 
+    /// Returns the facts of a connection that has not logged in.
+    pub(super) fn without_values(peer: Peer) -> Arc<Arrival> {
+        Self::new(peer, 0, None, None).arrival(Arrival::default())
+    }
+
     pub(super) async fn examine(&self, rule: &Rule) -> Option<Proof> {
-        let empty = |peer| Self::new(peer, 0, None, None).arrival(Arrival::default());
-        rule.examine(&self.arrival(Arrival::default()), empty).await
+        rule.examine(&self.arrival(Arrival::default()), Self::without_values)
+            .await
     }
 
     pub(super) fn set_proof(&self, proof: Option<Proof>) {

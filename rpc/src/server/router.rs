@@ -261,6 +261,21 @@ impl Router {
         self.allows_everyone || self.has_rule()
     }
 
+    /// Checks that the rule refuses something to a stranger. A rule that only logs or counts would otherwise open a closed server.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub(crate) fn check_rule(&self, stranger: Peer) -> Result<()> {
+        if self.allows_everyone
+            || self.admit.is_some()
+            || !self.rights(&stranger).are_open_to(stranger)
+        {
+            return Ok(());
+        }
+        Err(Status::invalid_argument(
+            "the rule of `Authorize` permits all methods to a stranger, so everyone could call: refuse unknown callers in it, \
+             move a check that only logs or limits calls to `from_fn`, or add `.allow_everyone()` (in TOML: `allow_everyone = true`)",
+        ))
+    }
+
     #[cfg(feature = "grpc-connect")]
     pub(crate) const fn has_layers(&self) -> bool {
         self.layered.is_some()

@@ -186,6 +186,47 @@ mod unix {
     }
 
     #[tokio::test]
+    async fn an_inherited_socket_that_is_open_to_all_admits_only_its_owner() {
+        use std::os::unix::process::CommandExt as _;
+
+        if user() != 0 {
+            return eprintln!("skipped: only root can start a process of another user");
+        }
+        let (folder, _) = socket();
+        set_mode(folder.path(), 0o755);
+        let program = folder.path().join("peer");
+        fs::copy(peer(&[]).get_program(), &program).unwrap();
+        let router = Router::new().add(WorkerServer::new(Handler));
+        let rule = Authorize::new(Allow::peers([Peer::user(0), Peer::user(4242)]));
+        for (name, router, mode, is_admitted) in [
+            ("open", router.clone(), 0o666, false),
+            ("group", router.clone(), 0o660, true),
+            ("everyone", router.clone().allow_everyone(), 0o666, true),
+            ("rule", router.layer(rule), 0o666, true),
+        ] {
+            let path = folder.path().join(name);
+            let listener = tokio::net::UnixListener::bind(&path).unwrap();
+            set_mode(&path, mode);
+            let _server = GrpcServer::new(router).spawn(listener);
+            let target = format!("unix:{}", path.display());
+            WorkerClient::connect(&target)
+                .await
+                .unwrap()
+                .process()
+                .await
+                .unwrap();
+
+            let mut other = process::Command::new(&program);
+            other.arg(format!("call {target}")).uid(4242).gid(0);
+            let output = tokio::task::spawn_blocking(move || other.output());
+            let output = output.await.unwrap().unwrap();
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.success(), is_admitted, "{name}: {error}");
+            assert_eq!(error.contains("admits only its own user"), !is_admitted);
+        }
+    }
+
+    #[tokio::test]
     async fn the_socket_of_another_user_in_a_shared_folder_gets_no_calls() {
         if user() != 0 {
             return eprintln!("skipped: only root can give a socket to another user");

@@ -222,6 +222,7 @@ async fn a_rule_covers_the_other_transports() {
         let router = rebuilding(everything(&safe).layer(Authorize::new(rule)));
         let (near, far) = tokio::io::duplex(4096);
         let server = on_loopback(router.clone())
+            .allow_everyone()
             .grpc("127.0.0.1:0")
             .local(folder.path().join("socket"))
             .stream(far);

@@ -1,11 +1,14 @@
 //! A revocation ends the calls of its peer on every path, and outlasts a restart.
 
-use blixard_harness::{folder::Folder, net::soon};
+use blixard_harness::{folder::Folder, net::soon, secrets::Authority};
 use blixard_rpc::{
     Channel, Code, Memory, Peer, connect,
     peers::ConnectedPeers,
     runner::ServerConfig,
-    transport::{grpc::GrpcService, iroh::SecretKey},
+    transport::{
+        grpc::{GrpcServer, GrpcService, ServerTls},
+        iroh::SecretKey,
+    },
 };
 
 use super::{Safe, Vault, VaultClient, on_loopback, outcome, paths::in_axum, ticks, until};
@@ -116,6 +119,28 @@ async fn a_revocation_lasts_as_long_as_the_key_of_the_server() {
             assert_eq!(outcome(connect(server.ticket()).key(key)).await, code);
         }
     }
+}
+
+#[tokio::test]
+async fn a_revocation_outlasts_a_renewal_of_the_certificate_with_a_new_key() {
+    let (folder, authority) = (Folder::new("access"), Authority::new());
+    let renew_and_start = async |name: &str| {
+        let (own, peers) = (authority.sign("localhost"), ConnectedPeers::new());
+        let [certificate, key] =
+            ["pem", "key"].map(|it| folder.path().join(name).with_extension(it));
+        std::fs::write(&certificate, own.certificate()).unwrap();
+        std::fs::write(&key, own.key()).unwrap();
+        let tls = ServerTls::mutual(own.certificate(), own.key(), authority.pem().as_bytes());
+        let tls = tls.unwrap().certificate_files(certificate, key).unwrap();
+        let server = GrpcServer::new(Safe::default().router().peers(&peers)).tls(tls);
+        server.bind("127.0.0.1:0").await.unwrap();
+        peers
+    };
+    let stolen = Peer::Key([7; 32]);
+    renew_and_start("hub").await.revoke(&stolen, "stolen");
+    assert!(!renew_and_start("other").await.reinstate(&stolen));
+    assert!(renew_and_start("hub").await.reinstate(&stolen));
+    assert!(!renew_and_start("hub").await.reinstate(&stolen));
 }
 
 #[tokio::test]

@@ -7,8 +7,9 @@ use blixard_harness::{
     net::{endpoint, soon},
 };
 use blixard_rpc::{
-    Channel, Code, connect,
-    middleware::{Allow, Authorize},
+    Channel, Code, Status, connect,
+    middleware::{Allow, Authorize, Caller},
+    serve,
     setup::replace_ticket,
     transport::iroh::{ALPN, IrohConnector, IrohPeer, IrohServer, SecretKey},
 };
@@ -192,4 +193,36 @@ async fn the_first_call_may_be_large() {
         let vault = VaultClient::new(connector.dial(server.peer()).await.unwrap());
         assert_eq!(vault.open("a".repeat(100_000)).await.unwrap(), 100_000);
     }
+}
+
+#[tokio::test]
+async fn a_rule_that_refuses_no_stranger_does_not_open_a_server() {
+    let banned = SecretKey::generate().public();
+    let router = Safe::default()
+        .router()
+        .layer(Authorize::new(move |caller: &Caller<'_>| {
+            match caller.peer().key() {
+                Some(key) if key == banned.as_bytes() => Err(Status::permission_denied("banned")),
+                _ => Ok(()),
+            }
+        }));
+    let on_all_addresses = serve(router.clone()).grpc("0.0.0.0:0").plaintext();
+    for server in [on_loopback(router.clone()), on_all_addresses] {
+        let refusal = server.spawn().await.unwrap_err();
+        assert!(
+            refusal
+                .message()
+                .contains("permits all methods to a stranger"),
+            "{refusal}"
+        );
+    }
+
+    let local = serve(router.clone())
+        .grpc("127.0.0.1:0")
+        .spawn()
+        .await
+        .unwrap();
+    assert_eq!(outcome(connect(local.grpc_url().unwrap())).await, Code::Ok);
+    let public = on_loopback(router).allow_everyone().spawn().await.unwrap();
+    assert_eq!(outcome(connect(public_part(&public))).await, Code::Ok);
 }

@@ -20,7 +20,7 @@ use crate::{
     call::Peer,
     transport::grpc::{
         server::{BACKLOG, Listener},
-        socket::{ByteStream, unix_socket},
+        socket::{ByteStream, peer_of},
     },
 };
 
@@ -128,15 +128,6 @@ pub(crate) fn stranger(path: &str, _: &UnixStream) -> io::Result<Option<String>>
         }
     }
     Ok(None)
-}
-
-pub(crate) fn peer_of(stream: &ByteStream) -> Peer {
-    let credentials = unix_socket(stream).and_then(|it| it.peer_cred().ok());
-    credentials.map_or(Peer::Unknown, |it| Peer::Local {
-        user: Some(it.uid()),
-        // Linux reports zero for a process outside of the server's namespace.
-        process: it.pid().filter(|id| *id > 0).map(i32::unsigned_abs),
-    })
 }
 
 /// Returns the folder of the sockets that have a name instead of a path.

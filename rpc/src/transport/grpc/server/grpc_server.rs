@@ -21,11 +21,14 @@ use super::{
 };
 #[cfg(feature = "grpc-connect")]
 use super::{connect::ConnectProtocol, route_service::Routes};
+#[cfg(unix)]
+use crate::middleware::Authorize;
 use crate::platform;
 use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
+    call::Peer,
     method::MAX_MESSAGE_BYTES,
     observe::LogLimiter,
     server::Router,
@@ -150,7 +153,7 @@ impl GrpcServer {
         self
     }
 
-    /// Prepares the server for listening on `address`. Its revocations last as long as the key of its certificate, unless they have a file.
+    /// Prepares the server for listening on `address`. Its revocations last as long as the key of its certificate or the path of that key, unless they have a file.
     pub(crate) fn prepare(&self, address: SocketAddr) -> Result<()> {
         self.check_exposure(address)?;
         #[cfg(feature = "grpc-tls")]
@@ -159,19 +162,23 @@ impl GrpcServer {
             .peers
             .as_ref()
             .filter(|peers| !peers.is_stored())
-            && let Some(name) = self.tls.as_ref().and_then(ServerTls::key_name)
         {
-            peers.store_in(platform::StateFile::of_key(name, None, "revoked"))?;
+            for name in self.tls.iter().flat_map(ServerTls::key_names) {
+                peers.store_in(platform::StateFile::of_key(name, None, "revoked"))?;
+            }
         }
         Ok(())
     }
 
     /// Checks that the author has asked for everything that listening on `address` exposes.
     pub(crate) fn check_exposure(&self, address: SocketAddr) -> Result<()> {
-        #[cfg(feature = "grpc-tls")]
-        let checks_certificates = self.tls.as_ref().is_some_and(ServerTls::is_mutual);
-        #[cfg(not(feature = "grpc-tls"))]
-        let checks_certificates = false;
+        if address.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        let checks_certificates = self.checks_certificates();
+        if !checks_certificates {
+            self.router.check_rule(Peer::Unknown)?;
+        }
         let mut missing = Vec::new();
         if !self.has_tls() && !self.allows_plaintext {
             missing.push("it has no TLS: set up TLS, or add `.plaintext()` (in TOML: `plaintext = true` in `[grpc]`)");
@@ -181,13 +188,21 @@ impl GrpcServer {
                 "nothing says who may call: add `Authorize`, `admit` or `ServerTls::mutual`, or `.allow_everyone()` (in TOML: `allow_everyone = true`)",
             );
         }
-        if missing.is_empty() || address.ip().to_canonical().is_loopback() {
+        if missing.is_empty() {
             return Ok(());
         }
         Err(Status::invalid_argument(format!(
             "other hosts can reach gRPC on {address}, but {}; or listen on 127.0.0.1",
             missing.join("; and ")
         )))
+    }
+
+    #[allow(clippy::unused_self, reason = "TLS is a feature")]
+    fn checks_certificates(&self) -> bool {
+        #[cfg(feature = "grpc-tls")]
+        return self.tls.as_ref().is_some_and(ServerTls::is_mutual);
+        #[cfg(not(feature = "grpc-tls"))]
+        false
     }
 
     #[allow(clippy::unused_self, reason = "TLS is a feature")]
@@ -321,11 +336,21 @@ impl GrpcServer {
     /// Serves the connections of a listener until [`GrpcHandle::shutdown`]. Prefer [`serve`](crate::serve), unless the program opens its
     /// own listener.
     ///
+    /// On a Unix socket that all users can open, a server without a rule or [`Router::allow_everyone`] admits only its own user and root.
+    ///
     /// # Panics
     /// Panics if it is called outside of a tokio runtime, or if [`bind`](Self::bind) would refuse the address of the listener.
     #[must_use]
     #[track_caller]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
+        #[cfg(unix)]
+        if listener::is_open_to_all_users(&listener)
+            && !self.checks_certificates()
+            && !self.router.names_its_callers()
+        {
+            let router = self.router.layer(Authorize::new(listener::only_the_owner));
+            return Self { router, ..self }.spawn(listener);
+        }
         if let Some(address) = listener.local_addr()
             && let Err(refusal) = self.prepare(address)
         {
@@ -382,6 +407,9 @@ impl GrpcServer {
     fn into_state(self) -> Arc<ServerState> {
         #[cfg(feature = "grpc-connect")]
         let has_tls = self.has_tls();
+        if let Some(peers) = &self.router.peers {
+            peers.expect_file();
+        }
         let options = MessageOptions::new(self.accept, self.send, self.max_request_bytes);
         let mut shared = ServerState::new(self.router, options, self.config, self.max_unread_bytes);
         shared.max_age = self.max_age;

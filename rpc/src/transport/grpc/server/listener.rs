@@ -11,6 +11,8 @@ use tokio::{
 
 #[cfg(target_os = "linux")]
 use crate::status::OneLine;
+#[cfg(unix)]
+use crate::transport::grpc::socket::peer_of;
 use crate::transport::grpc::{config::KeepAlive, tcp::Tcp};
 use crate::{call::Peer, text::not_bound};
 #[cfg(feature = "testing")]
@@ -166,7 +168,36 @@ impl Listener for tokio::net::UnixListener {
 
     async fn accept(&mut self) -> io::Result<(Self::Io, Peer)> {
         let (stream, _) = Self::accept(self).await?;
-        Ok((stream, Peer::Unknown))
+        let peer = peer_of(&stream);
+        Ok((stream, peer))
+    }
+}
+
+/// Returns whether this is a Unix socket whose permissions exclude nobody, as those of systemd and abstract ones by default.
+#[cfg(unix)]
+pub(super) fn is_open_to_all_users(listener: &dyn std::any::Any) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let mode = |it: &tokio::net::UnixListener| {
+        Some(it.local_addr().ok()?.as_pathname()?.metadata().ok()?.mode())
+    };
+    listener
+        .downcast_ref()
+        .is_some_and(|it| mode(it).is_none_or(|mode| mode & 0o002 != 0))
+}
+
+/// The rule for such a socket.
+#[cfg(unix)]
+pub(super) fn only_the_owner(caller: &crate::middleware::Caller<'_>) -> crate::Result<()> {
+    let owners = [0, rustix::process::geteuid().as_raw()];
+    match caller.peer() {
+        Peer::Local {
+            user: Some(user), ..
+        } if owners.contains(user) => Ok(()),
+        _ => Err(crate::Status::permission_denied(
+            "all users can open this socket, so the server admits only its own user: give the socket other permissions, \
+             or give the server a rule such as `Authorize`, or `.allow_everyone()`",
+        )),
     }
 }
 

@@ -4,6 +4,9 @@ use std::{any::Any, io};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+#[cfg(unix)]
+use crate::call::Peer;
+
 /// A local socket, a pair of pipes, or a stream of the program. All share this type, so that the client and the server are compiled
 /// only once for them.
 pub(crate) type ByteStream = Box<dyn Duplex>;
@@ -39,4 +42,15 @@ pub(crate) fn byte_stream(
 pub(crate) fn unix_socket(io: &dyn Any) -> Option<&tokio::net::UnixStream> {
     let stream = io.downcast_ref::<ByteStream>();
     stream.map_or(io, |it| &**it).downcast_ref()
+}
+
+/// Returns the user and the process at the other end of a Unix socket.
+#[cfg(unix)]
+pub(crate) fn peer_of(io: &dyn Any) -> Peer {
+    let credentials = unix_socket(io).and_then(|it| it.peer_cred().ok());
+    credentials.map_or(Peer::Unknown, |it| Peer::Local {
+        user: Some(it.uid()),
+        // Linux reports zero for a process outside of the server's namespace.
+        process: it.pid().filter(|id| *id > 0).map(i32::unsigned_abs),
+    })
 }

@@ -8,9 +8,9 @@ mod path_authority;
 mod ping_ack;
 mod rewind;
 
-#[cfg(unix)]
-pub(super) use self::byte_stream::unix_socket;
 pub(crate) use self::byte_stream::{ByteStream, byte_stream};
+#[cfg(unix)]
+pub(crate) use self::byte_stream::{peer_of, unix_socket};
 pub(super) use self::{
     byte_stream::Duplex,
     forward_write::forward_write,

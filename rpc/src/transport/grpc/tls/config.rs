@@ -16,6 +16,7 @@ use tokio_rustls::{
     },
     server,
 };
+use uuid::Uuid;
 use webpki::EndEntityCert;
 
 use super::{
@@ -62,8 +63,8 @@ pub struct ServerTls {
     authorities: Option<Arc<AuthoritiesFile<ServerConfig>>>,
     /// Whether each client is known to need a certificate. A configuration of rustls does not tell.
     is_mutual: bool,
-    /// Hash of the public key in hexadecimal digits, if it is known.
-    key_name: Option<String>,
+    /// Names under which the server finds its revocations again: hashes of its public key, and of the path of its key file.
+    key_names: Vec<String>,
 }
 
 impl ServerTls {
@@ -80,7 +81,7 @@ impl ServerTls {
             .with_no_client_auth()
             .with_cert_resolver(single(Side::Server, certificates, key)?);
         Ok(Self {
-            key_name: key_name(certificates),
+            key_names: Vec::from_iter(key_name(certificates)),
             ..Self::from_config(config)
         })
     }
@@ -96,13 +97,13 @@ impl ServerTls {
         })
         .map(|config| Self {
             is_mutual: true,
-            key_name: key_name(certificates),
+            key_names: Vec::from_iter(key_name(certificates)),
             ..Self::from_config(config)
         })
     }
 
-    pub(crate) fn key_name(&self) -> Option<&str> {
-        self.key_name.as_deref()
+    pub(crate) fn key_names(&self) -> &[String] {
+        &self.key_names
     }
 
     pub(crate) const fn is_mutual(&self) -> bool {
@@ -155,7 +156,12 @@ impl ServerTls {
         certificates: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Result<Self> {
-        let files = CertificateFiles::open(Side::Server, certificates.into(), key.into())?;
+        let key = key.into();
+        // A renewal can bring a new key, which clients do not notice. Revoked clients must not return then.
+        let path = std::path::absolute(&key).unwrap_or_else(|_| key.clone());
+        let name = Uuid::new_v5(&Uuid::NAMESPACE_URL, path.as_os_str().as_encoded_bytes());
+        self.key_names.push(name.to_string());
+        let files = CertificateFiles::open(Side::Server, certificates.into(), key)?;
         Arc::make_mut(&mut self.config).cert_resolver = Arc::new(files);
         Ok(self)
     }
@@ -171,7 +177,7 @@ impl ServerTls {
             config: Arc::new(config),
             authorities: None,
             is_mutual: false,
-            key_name: None,
+            key_names: Vec::new(),
         }
     }
 
