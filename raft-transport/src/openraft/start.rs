@@ -64,7 +64,8 @@ pub struct Started<M: Machine> {
 
 /// [Opens](super::open()) a data folder, and starts the engine with its [maintenance](Membership::maintain) and the [protection](Folder) of the folder.
 ///
-/// Take `config` from [`engine_config`]. With `SnapshotPolicy::Never`, the function also starts [`compact`].
+/// Take `config` from [`engine_config`]. With its `snapshot_policy` or with `SnapshotPolicy::Never`, the function also starts [`compact`],
+/// which limits the size of the log.
 ///
 /// # Errors
 /// - `INVALID_ARGUMENT` with the name of a setting that is invalid or unsafe
@@ -91,8 +92,10 @@ pub async fn start<M: Machine>(
     config.enable_elect &= !folder.is_in_doubt();
     // The leader completes a folder that was replaced by an older copy. That is safe, because such a folder is in doubt.
     config.allow_log_reversion = Some(true);
-    let compacts = config.snapshot_policy == SnapshotPolicy::Never;
-    if compacts {
+    // The default policy of the engine only counts entries, so large ones could fill the disk.
+    let compacts = [SnapshotPolicy::Never, Config::default().snapshot_policy]
+        .contains(&config.snapshot_policy);
+    if config.snapshot_policy == SnapshotPolicy::Never {
         config.max_in_snapshot_log_to_keep = u64::MAX;
     }
     let clients = Clients::new(transport.clone()).folder(&folder);
