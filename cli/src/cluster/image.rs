@@ -70,21 +70,11 @@ impl Image {
                 format,
                 allow_partial,
             } => {
-                // The node itself compares the name with the members that answer.
-                if !allow_partial
-                    && let Err(error) = nodes
-                        .all()
-                        .ask(async |it| describe(it, &name).await)
-                        .await?
-                        .complete()
-                {
-                    return Err(Error::new(
-                        error.exit,
-                        format!(
-                            "a node that does not answer may have another image named {name:?}; add --allow-partial to accept that"
-                        ),
-                    ));
-                }
+                let others = if allow_partial {
+                    Vec::new()
+                } else {
+                    namesakes(nodes, &name).await?
+                };
                 let is_qcow2 = format.map_or_else(|| file.ends_with(".qcow2"), |it| it == "qcow2");
                 share(
                     nodes,
@@ -95,6 +85,7 @@ impl Image {
                     } else {
                         ImageFormat::Raw
                     },
+                    &others,
                 )
                 .await
             }
@@ -162,7 +153,26 @@ async fn list(channel: Channel) -> Result<Vec<image::Image>, Status> {
     Ok(all.images)
 }
 
-async fn share(nodes: &Nodes, name: String, file: String, format: ImageFormat) -> Result<()> {
+/// Returns the images with this name on all nodes, with the ids of the nodes.
+async fn namesakes(nodes: &Nodes, name: &str) -> Result<Vec<(u64, image::Image)>> {
+    let answers = nodes.all().ask(async |it| describe(it, name).await).await?;
+    answers.complete().map_err(|error| {
+        Error::new(
+            error.exit,
+            format!("a node that does not answer may have another image named {name:?}; add --allow-partial to accept that"),
+        )
+    })?;
+    Ok(answers.found)
+}
+
+/// The node compares the name only with the members that it reaches over iroh, so its result is also compared with `others`.
+async fn share(
+    nodes: &Nodes,
+    name: String,
+    file: String,
+    format: ImageFormat,
+    others: &[(u64, image::Image)],
+) -> Result<()> {
     let [node] = nodes.selected().collect::<Vec<_>>()[..] else {
         return Err(Error::usage("name the node that has the file with --node"));
     };
@@ -177,7 +187,16 @@ async fn share(nodes: &Nodes, name: String, file: String, format: ImageFormat) -
     while let Some(next) = events.next().await {
         match next?.event {
             ShareEvent::Progress(progress) => transfer.advance(&progress),
-            ShareEvent::Done(done) => transfer.finish(&done.image)?,
+            ShareEvent::Done(done) => {
+                if let Some((other, image)) = others.iter().find(|it| it.1.hash != done.image.hash)
+                {
+                    return Err(Error::failed(format!(
+                        "node {node} has stored the image, but the name refers to the content {} on node {other}; remove one of them with `image rm`",
+                        image.hash
+                    )));
+                }
+                transfer.finish(&done.image)?;
+            }
             ShareEvent::Unknown => {}
         }
     }

@@ -23,7 +23,7 @@ pub trait Images {
     ///
     /// The stream reports the progress and ends with `Done`. If the call is
     /// cancelled before that, nothing is shared. Fails with `ALREADY_EXISTS` if the name refers to other content on this node or on
-    /// another member. A name has 1 to 63 characters of `a-z`, `0-9`, `.`, `_` and `-`, and starts and ends with a letter or
+    /// another member that answers. A name has 1 to 63 characters of `a-z`, `0-9`, `.`, `_` and `-`, and starts and ends with a letter or
     /// digit.
     #[rpc(idempotent, max_message = "64 KiB")]
     async fn share(
