@@ -1,4 +1,4 @@
-//! Benchmark of a cluster with three members over gRPC with mutual TLS, over iroh, and over both. `docs/PERFORMANCE.md` describes its parts.
+//! Benchmark of a cluster with three members over gRPC with mutual TLS, over iroh, and over both. `--list` prints its parts.
 //!
 //! `just bench-raft` takes about 25 minutes. It has these options:
 //!

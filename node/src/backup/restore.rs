@@ -163,7 +163,7 @@ pub async fn run(path: &Path, file: &Path, options: Options) -> Result<(), Failu
         );
     } else {
         say!(
-            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  blixard node run {file}\nThen start the other nodes with empty data folders, and add each of them:\n  blixard member add FOLDER ID\n{access}"
+            "Node {id} has the data of the backup, and is a cluster of its own. {machines}\n  blixard node run {file}\nThen run `node restore` with `--machines-only` on each other node, start it, and add it:\n  blixard member add FOLDER ID\n{access}"
         );
     }
     say!(

@@ -84,7 +84,7 @@ pub enum NodeCommand {
     },
     /// Creates the data folder of a node from a backup
     ///
-    /// The node then is a cluster of its own, to which other nodes can be added with empty data folders.
+    /// The node then is a cluster of its own, to which other nodes can be added. Restore those with `--machines-only`.
     #[command(after_help = "Examples:\n  blixard node restore backup.tar demo/node-1.toml")]
     Restore {
         /// File with the backup

@@ -15,8 +15,7 @@ use super::store_id::StoreId;
 /// Information about a member, stored in the [`BasicNode`] of the engine's membership.
 ///
 /// A [`BasicNode`] contains a single text. It starts with an address for people, and continues with named fields in the form of a URL:
-/// `10.0.0.2:7000?grpc=https://node-2:50051&store=..`. Builds from before commit `70ceeb4`, and programs that store only an address,
-/// ignore the fields.
+/// `10.0.0.2:7000?grpc=https://node-2:50051&store=..`. Programs that store only an address ignore the fields.
 ///
 /// The transport uses these fields. All others belong to the application.
 ///

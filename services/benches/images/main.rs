@@ -1,4 +1,4 @@
-//! Benchmarks for `docs/PERFORMANCE.md`: sharing and fetching images, compared with plain iroh-blobs in the same run. Each
+//! Benchmarks: sharing and fetching images, compared with plain iroh-blobs in the same run. Each
 //! node is a separate process.
 //!
 //! `cargo bench -p blixard-services --features image-host --bench images` takes some minutes. `-- --only NAME` runs

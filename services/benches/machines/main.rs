@@ -1,4 +1,4 @@
-//! Benchmarks for `docs/PERFORMANCE.md`: the time to start, recover, adopt and migrate machines, with QEMU and software
+//! Benchmarks: the time to start, recover, adopt and migrate machines, with QEMU and software
 //! emulation (TCG).
 //!
 //! `cargo bench -p blixard-services --features vm-host,iroh --bench machines` takes some minutes. `-- --only NAME`

@@ -1,5 +1,5 @@
 //! Tests of gRPC with clients and servers that speak HTTP/2 by hand: conformance to the gRPC documents, and reactions to malformed input.
-//! docs/GRPC.md lists the expected reactions.
+//! docs/GRPC.md lists the main reactions.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

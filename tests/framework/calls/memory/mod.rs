@@ -129,7 +129,7 @@ ways!(
     to_offered_services: Offered, to_services_of_tonic: AddedTonic, through_a_relay: Relayed
 );
 
-/// Prints the table of docs/LIMITS.md.
+/// Prints the peak of memory for each kind of request.
 #[tokio::test]
 #[ignore = "takes minutes"]
 async fn the_peak_stays_near_the_total_at_ten_times_the_load() {
