@@ -193,8 +193,8 @@ pub mod internal {
     pub use crate::{
         platform::small_file,
         proto::{
-            EncodedFiles, Recipient, encoded_limit_bytes, outline, print, read_stored,
-            write_stored, write_stored_unchecked,
+            EncodedFiles, Recipient, encoded_limit_bytes, has_one_reading, outline, print,
+            read_stored, write_stored, write_stored_unchecked,
         },
         text::LogLimiter,
     };

@@ -5,5 +5,6 @@
 mod commands;
 mod killed_store;
 mod maintenance;
+mod started;
 mod tikv;
 mod transport;

@@ -57,40 +57,6 @@ async fn start(folder: &Folder) -> (Raft<Types<Nothing>, StateStore<Nothing>>, T
     (raft.unwrap(), transport)
 }
 
-struct Large;
-
-impl Machine for Large {
-    type Command = String;
-    type Answer = ();
-
-    fn apply(&self, _: &mut State<'_>, _: String) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-#[tokio::test]
-async fn the_default_settings_build_a_snapshot_after_few_large_entries() {
-    let folder = Folder::new("maintenance");
-    let mut config = TransportConfig::new("maintenance", 1);
-    config.insecure = true;
-    let engine = engine_config(&config);
-    let network = Network::new().custom(|_, _| Channel::new(Memory::new(Router::new())));
-    let transport = Transport::new(config, network).unwrap();
-    let started = blixard_raft_transport::openraft::start(&transport, engine, folder.path(), Large);
-    let raft = started.await.unwrap().raft;
-    raft.initialize(BTreeMap::from([(1, BasicNode::default())]))
-        .await
-        .unwrap();
-    raft.wait(None).current_leader(1, "leads").await.unwrap();
-    for _ in 0..20 {
-        raft.client_write("x".repeat(4 << 20)).await.unwrap();
-    }
-    let wait = raft.wait(None);
-    soon(wait.metrics(|it| it.snapshot.is_some(), "has a snapshot"))
-        .await
-        .unwrap();
-}
-
 #[tokio::test]
 async fn a_restarted_member_learns_the_others_without_a_leader() {
     let folder = Folder::new("maintenance");

@@ -46,7 +46,7 @@ pub use embedded::Postcard;
 #[cfg(feature = "transcode")]
 pub(crate) use embedded::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
 pub(crate) use embedded::{EMBEDDED, lend};
-pub use embedded::{Recipient, read_stored, write_stored, write_stored_unchecked};
+pub use embedded::{Recipient, has_one_reading, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use encode::{reason, refuse, refused};
 pub use error::DecodeError;
 pub use field::Value;

@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use blixard_rpc::{
-    Code, Message as _, Result, Status, codec::Codec, internal::write_stored_unchecked,
+    Code, Message as _, Result, Status,
+    codec::Codec,
+    internal::{has_one_reading, write_stored_unchecked},
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -44,7 +46,7 @@ pub(crate) async fn check<'a, T: Serialize + DeserializeOwned + 'static>(
         values: std::slice::from_ref(&value),
         blocks_engine: false,
     };
-    if let Some(refusal) = poll.run().await.pop().flatten() {
+    if let Some(refusal) = poll.run::<T>().await.pop().flatten() {
         return Err(refusal);
     }
     let hash = blake3::hash(&value).into();
@@ -95,7 +97,7 @@ pub(crate) async fn check_entries<C: RaftTypeConfig>(
             values,
             blocks_engine: true,
         };
-        verdicts.extend(poll.run().await);
+        verdicts.extend(poll.run::<C::D>().await);
     }
     let verdicts = positions.into_iter().zip(verdicts);
     verdicts.filter_map(|(at, it)| Some((at, it?))).collect()
@@ -125,7 +127,7 @@ struct Poll<'a> {
 
 impl Poll<'_> {
     /// Returns the refusal of each value, if there is one.
-    async fn run(&self) -> Vec<Option<Status>> {
+    async fn run<T: Serialize + DeserializeOwned>(&self) -> Vec<Option<Status>> {
         let electors = lock(&self.readers.state).electors();
         let (mut verdicts, mut answered) = (vec![None; self.values.len()], BTreeSet::new());
         // The answer of a member holds for all members with its program.
@@ -178,6 +180,14 @@ impl Poll<'_> {
                 Err(status) => failure = format!(" (member {id}: {})", status.message()),
             }
         };
+        let silent = lock(&self.readers.state).silent_member();
+        for (verdict, value) in verdicts.iter_mut().zip(self.values) {
+            if let Some(id) = silent.filter(|_| verdict.is_none() && !has_one_reading::<T>(value)) {
+                let cause = "0.1.2 would take a flattened `None` or a variant of an untagged enum for another `#[message]`";
+                *verdict =
+                    Some(self.refusal(id, cause, "start that member with 0.2 or later first"));
+            }
+        }
         let state = &mut *lock(&self.readers.state);
         state.absent.extend(&unanswered);
         for (verdict, value) in verdicts.iter_mut().zip(self.values) {

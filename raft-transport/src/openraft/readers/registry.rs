@@ -147,11 +147,13 @@ impl Readers {
         }
     }
 
-    /// Returns whether no member needs a question, because each runs this program or a release that cannot answer.
+    /// Returns whether no member needs a question, because each runs this program.
     pub(crate) fn are_alike(&self) -> bool {
         let state = lock(&self.state);
         let members = state.electors().members;
-        members.into_iter().all(|id| state.is_alike(id))
+        members
+            .into_iter()
+            .all(|id| state.program_of(id) == Some(state.own))
     }
 }
 
@@ -173,6 +175,13 @@ impl State {
         self.table.programs.get(&id).copied()
     }
 
+    /// Returns a member that runs a release without notes, or that nobody has heard of.
+    pub(super) fn silent_member(&self) -> Option<MemberId> {
+        let mut members = self.electors().members.into_iter();
+        members.find(|id| self.program_of(*id).is_none_or(|it| it == SILENT))
+    }
+
+    /// Returns whether a question to this member would tell nothing.
     pub(super) fn is_alike(&self, id: MemberId) -> bool {
         self.program_of(id)
             .is_some_and(|it| it == self.own || it == SILENT)
@@ -230,10 +239,25 @@ mod tests {
     fn members_of_earlier_releases_are_not_asked() {
         let leader = member(1);
         leader.hear(2, None, false);
-        assert!(!leader.are_alike());
+        assert!(!lock(&leader.state).is_alike(3));
         leader.hear(3, Some(&Notes::default()), false);
-        assert!(leader.are_alike());
+        assert!([2, 3].iter().all(|id| lock(&leader.state).is_alike(*id)));
         assert!(leader.notes_for(3).readers.is_empty());
+    }
+
+    #[test]
+    fn a_member_is_silent_until_it_states_a_program() {
+        let leader = member(1);
+        let silent = || {
+            let id = lock(&leader.state).silent_member();
+            (id, leader.are_alike())
+        };
+        leader.hear(2, Some(&member(2).notes()), false);
+        assert_eq!(silent(), (Some(3), false));
+        leader.hear(3, None, false);
+        assert_eq!(silent(), (Some(3), false));
+        leader.hear(3, Some(&member(3).notes()), false);
+        assert_eq!(silent(), (None, true));
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod recipient;
 pub(crate) use cbor::Cbor;
 #[cfg(feature = "transcode")]
 pub(crate) use cbor::{CBOR_FIELD, CBOR_MESSAGE, from_cbor, to_cbor};
-pub use cbor::{read_stored, write_stored, write_stored_unchecked};
+pub use cbor::{has_one_reading, read_stored, write_stored, write_stored_unchecked};
 pub(crate) use format::EMBEDDED;
 #[cfg(feature = "json")]
 pub use json::Json;

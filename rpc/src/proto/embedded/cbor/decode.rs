@@ -35,7 +35,7 @@ use super::{
     view::{BYTE_STRINGS, Extras, MARKERS, SCALAR_KEYS, SOMES, SPELLED_KEYS, View, WHOLE_FLOATS},
     write::{FIRST_BYTES, Writer},
 };
-use crate::proto::DecodeError;
+use crate::proto::{DecodeError, record::Absent};
 
 /// Decodes a value within the budget that the caller has lent.
 pub(super) fn decode_for<T: Serialize + DeserializeOwned>(
@@ -67,6 +67,20 @@ pub(super) fn decode_once<T: Serialize + DeserializeOwned>(
     let (bytes, view) = settle(bytes, recipient, start, pass::<T>)?;
     start.restore()?;
     read(&bytes, &view).0
+}
+
+/// Returns whether a reader that fills in all missing fields of a `#[message]` at once gets the value that was written.
+pub(super) fn survives_filling<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
+    let start = Checkpoint::now();
+    let read = |level: Absent| level.allow(|| read::<T>(bytes, &EXACT));
+    if read(Absent::Nothing).1.is_none() {
+        return true;
+    }
+    let filled = start.restore().and_then(|()| {
+        let (value, notes) = read(Absent::Any).0;
+        written(&value?, notes, Recipient::Log)
+    });
+    filled.and_then(|it| is_same(bytes, &it)).unwrap_or(false)
 }
 
 /// Checks that a type drops nothing of a text in JSON that `recipient` needs.

@@ -26,4 +26,4 @@ pub(crate) use decode::from_cbor;
 pub(crate) use field::Cbor;
 #[cfg(feature = "transcode")]
 pub(crate) use field::{CBOR_FIELD, CBOR_MESSAGE, to_cbor};
-pub use stored::{read_stored, write_stored, write_stored_unchecked};
+pub use stored::{has_one_reading, read_stored, write_stored, write_stored_unchecked};

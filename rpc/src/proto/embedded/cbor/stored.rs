@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     super::{meter::lend, recipient::Recipient},
-    decode::decode_for,
+    decode::{decode_for, survives_filling},
     defaults::write_marked,
 };
 use crate::proto::Budget;
@@ -42,6 +42,14 @@ pub fn write_stored_unchecked<T: Serialize + DeserializeOwned + 'static>(
 /// Fails if the type cannot read the value, or would lose a part of it.
 pub fn read_stored<T: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
     read(bytes, false)
+}
+
+/// Returns whether a replica of 0.1.2 reads the same value. It takes a flattened `None` for a `#[message]` without fields, and the first
+/// message of an untagged enum for any other.
+#[must_use]
+pub fn has_one_reading<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
+    let mut budget = Budget::for_stored(bytes.len(), false);
+    lend(&mut budget, || Ok(survives_filling::<T>(bytes))).unwrap_or(false)
 }
 
 fn read<T: Serialize + DeserializeOwned>(bytes: &[u8], is_new: bool) -> Result<T, String> {
