@@ -5,7 +5,7 @@ use std::{
     fmt,
     pin::pin,
     sync::{
-        Arc, Once,
+        Arc, Once, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -38,8 +38,9 @@ use crate::{
         Setting,
     },
     call::{GRACE, Peer, Shutdown, Standing},
+    code::Code,
     connection::Phase,
-    link::{self, CloseCode, FirstStream, Limits, Peaks, ServedPeer, Services},
+    link::{self, CloseCode, FirstStream, Limits, Peaks, REFUSED_CODE, ServedPeer, Services},
     peers::Presence,
     platform::{Instant, JoinSet, after, sleep_until, spawn, timeout},
     server::Router,
@@ -135,6 +136,8 @@ struct Inner {
     peaks: Arc<Peaks>,
     handshakes: AtomicUsize,
     has_gauges: Once,
+    /// The result of [`IrohServer::check_rule`].
+    rule: OnceLock<Result<(), Status>>,
 }
 
 /// Everything that the user has set.
@@ -186,6 +189,7 @@ impl IrohServer {
             peaks: Arc::default(),
             handshakes: AtomicUsize::new(0),
             has_gauges: Once::new(),
+            rule: OnceLock::new(),
         }))
     }
 
@@ -322,8 +326,8 @@ impl IrohServer {
     /// that router starts.
     ///
     /// # Panics
-    /// Panics if the files in which an earlier server with this key has stored its ticket or its revocations are damaged, or if this
-    /// server has the ticket of another key.
+    /// Panics if the files in which an earlier server with this key has stored its ticket or its revocations are damaged, if this
+    /// server has the ticket of another key, or if its rule permits all methods to a stranger.
     /// [`serve`](crate::serve) returns an error instead.
     #[must_use]
     pub fn peer(&self, endpoint: &Endpoint) -> IrohPeer {
@@ -339,7 +343,14 @@ impl IrohServer {
 
     /// Tells the server its key, from which its ticket and the files of its revocations follow.
     pub(crate) fn open(&self, key: &SecretKey, source: KeySource<'_>) -> Result<(), Status> {
+        self.check_rule()?;
         self.0.tickets.open(&self.0.router, key, source)
+    }
+
+    /// Checks once that the rule does not admit everyone by mistake.
+    fn check_rule(&self) -> Result<(), Status> {
+        let check = || self.0.router.check_rule(crate::peers::unknown_key());
+        self.0.rule.get_or_init(check).clone()
     }
 
     /// Completes the address of this server to its ticket.
@@ -446,6 +457,14 @@ impl IrohServer {
         &self,
         connection: &L,
     ) -> Result<Option<(FirstStream<L>, Permission)>, Option<Status>> {
+        // Behind the router of iroh, a server may never have been opened.
+        if let Err(refusal) = self.check_rule() {
+            connection.close_with(
+                REFUSED_CODE + Code::PermissionDenied.number(),
+                refusal.message(),
+            );
+            return Err(Some(refusal));
+        }
         if self.0.router.names_its_callers() {
             return Ok(None);
         }

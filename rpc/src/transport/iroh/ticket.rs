@@ -58,7 +58,6 @@ impl Tickets {
         key: &SecretKey,
         source: KeySource<'_>,
     ) -> Result<()> {
-        router.check_rule(crate::peers::unknown_key())?;
         if let Some((first, _)) = self.key.get() {
             if first.public() == key.public() || router.has_rule() {
                 return Ok(());

@@ -217,6 +217,15 @@ async fn a_rule_that_refuses_no_stranger_does_not_open_a_server() {
         );
     }
 
+    let own = endpoint().await;
+    let unopened =
+        iroh::protocol::Router::builder(own.clone()).accept(ALPN, IrohServer::new(router.clone()));
+    let _running = unopened.spawn();
+    assert_eq!(
+        outcome(connect(IrohPeer::from(own.addr()))).await,
+        Code::PermissionDenied
+    );
+
     let local = serve(router.clone())
         .grpc("127.0.0.1:0")
         .spawn()
