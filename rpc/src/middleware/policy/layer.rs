@@ -200,19 +200,23 @@ struct ByMethod {
 impl ByMethod {
     /// Checks the entries that are meant for `service`. A policy may also have entries for other services.
     fn check(&self, service: &ServiceDescriptor) -> Result<()> {
-        let is_meant = |name: &str| {
-            let named = name.split('/').next();
-            named == Some(service.name) || named == service.name.rsplit('.').next()
+        let entries_of = |named| {
+            let names = self.methods.keys();
+            names.filter(move |name| name.split('/').next() == named)
         };
-        let mut names = self.methods.keys();
-        let misspelt = names.find(|name| is_meant(name) && !has(service, name));
+        // If the service has an entry, another service may have its name without a package.
+        let misspelt = match entries_of(Some(service.name)).next() {
+            Some(_) => entries_of(Some(service.name)).find(|name| !has(service, name)),
+            None => entries_of(service.name.rsplit('.').next()).next(),
+        };
         misspelt.map_or(Ok(()), |name| Err(unknown(name)))
     }
 }
 
 impl Dispatch for ByMethod {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        if let Some(method) = request.method.descriptor() {
+        // The health checks of a group are not the calls that the author had in mind.
+        if let Some(method) = request.method.descriptor().filter(|_| !request.is_hook()) {
             let service = method.service();
             let checked = self.checked.of(ptr::from_ref(service).addr());
             checked.get_or_init(|| self.check(service)).clone()?;
