@@ -131,8 +131,8 @@ async fn write_all(
         match lines.is_empty() || allows_partial {
             true => Ok(()),
             false => Err(format!(
-                "{}.\nNo archive was written. Remove the causes, or add --allow-partial.",
-                archive::report("the backup would lack", &lines)
+                "the backup would lack: {}.\nNo archive was written. Remove the causes, or add --allow-partial.",
+                OneLine(lines.join("; "))
             )
             .into()),
         }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use blixard_raft_transport::openraft::{SnapshotFile, StoreOptions, recover, restore};
+use blixard_rpc::status::OneLine;
 use blixard_services::data_folder::DataFolder;
 use clap::Args;
 
@@ -75,9 +76,9 @@ pub async fn run(path: &Path, file: &Path, options: Options) -> Result<(), Failu
         missing.retain(|it| it.starts_with(&format!("node {id}:")) || !it.starts_with("node "));
         missing.extend(files.missing.iter().cloned());
         if !missing.is_empty() && !options.allow_partial {
-            let lacks = archive::report("the restored node would lack", &missing);
+            let lacks = OneLine(missing.join("; "));
             return Err(io::Error::other(format!(
-                "{lacks}.\nRemove the causes, or add --allow-partial; nothing was changed"
+                "the restored node would lack: {lacks}.\nRemove the causes, or add --allow-partial; nothing was changed"
             )));
         }
         let mut store = None;
