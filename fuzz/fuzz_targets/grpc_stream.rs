@@ -42,7 +42,7 @@ async fn call(kind: u8, stream: DuplexStream) -> Result<()> {
         1 => client.put(String::new()).await.map(drop),
         2 => {
             client.note(String::new()).await;
-            Ok(())
+            client.flush().await
         }
         _ => {
             let mut texts = client.chat(Streaming::from_iter([String::new()])).await?;

@@ -47,9 +47,12 @@ fn check(data: &[u8]) {
     let [whole, split] = [usize::MAX, usize::from(*cut) + 1].map(|chunk_bytes| {
         let chunks = Chunks { rest, chunk_bytes };
         let rewritten = read(PathAuthority::new(chunks, true));
-        assert_eq!(rewritten.len(), rest.len());
         let seen = scan(rest, chunk_bytes);
-        assert_eq!(scan(&rewritten, chunk_bytes), seen);
+        // An empty authority grows to `localhost`, and an incomplete last frame is held back.
+        let filled_in = rewritten.windows(9).filter(|it| it == b"localhost").count();
+        assert!(rewritten.len() <= rest.len() + 10 * filled_in);
+        let passed_on = scan(&rewritten, chunk_bytes);
+        assert!(seen.starts_with(&passed_on) && seen.len() - passed_on.len() <= 1);
         let remote = read(PathAuthority::new(chunks, false));
         assert_eq!(remote.len(), rest.len());
         assert!(

@@ -24,6 +24,8 @@ mod origin;
 mod private_files;
 #[path = "../../node/src/quoted.rs"]
 mod quoted;
+#[path = "../../raft-transport/src/openraft/format/postcard.rs"]
+mod raft_postcard;
 #[path = "../../raft-transport/src/random.rs"]
 mod random;
 #[path = "../../node/src/relays.rs"]
@@ -37,6 +39,12 @@ mod support;
 mod token;
 #[path = "support/vm.rs"]
 mod vm;
+
+mod openraft {
+    pub(crate) mod format {
+        pub(crate) use crate::raft_postcard as postcard;
+    }
+}
 
 use std::{
     fs::{self, File},
