@@ -199,9 +199,14 @@ impl Reader<'_> {
             })?,
         };
         if form == Form::Imported {
+            // A writer names all members or none, and states no differences beside the names.
             let names = mem::take(&mut declaration.gated);
-            for (member, name) in declaration.members.iter_mut().zip(names) {
-                member.name = name;
+            let names = names.get(..declaration.members.len());
+            if let Some(names) = names.filter(|it| !it.contains(&Name::default())) {
+                declaration.allowed.clear();
+                for (member, name) in declaration.members.iter_mut().zip(names) {
+                    member.name = *name;
+                }
             }
         }
         let is_sorted = declaration.members.is_sorted_by(|a, b| a.number < b.number);
