@@ -289,7 +289,7 @@ fn adapt_to_path<L: Link>(
     if (1..sent * SMALL_PACKET_BYTES).contains(&sent_bytes.saturating_sub(bytes_before)) {
         lanes.state.budget.path_has_room();
     }
-    let is_lossy = lost >= 2 && lost * 1000 >= sent * LOSSY_PERMILLE;
+    let is_lossy = lost > 0 && lost * 1000 >= sent * LOSSY_PERMILLE;
     let is_spread = spreading.update(is_lossy, lanes.state.liveness.config.interval);
     lanes.set_spread(if is_spread { MAX_LANES } else { 1 });
 }
