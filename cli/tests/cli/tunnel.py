@@ -12,8 +12,8 @@ import grpc
 ROOMY = [("grpc.max_metadata_size", 1 << 20), ("grpc.max_receive_message_length", -1)]
 
 
-def start(*command):
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+def start(*command, stderr=None):
+    process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=stderr, text=True)
     atexit.register(process.kill)
     return process.stdout
 
@@ -112,7 +112,7 @@ def etcd():
         port = free.getsockname()[1]
     url = f"http://127.0.0.1:{port}"
     listen = ["--listen-client-urls", url, "--listen-peer-urls", "http://127.0.0.1:0"]
-    start("etcd", *listen, "--advertise-client-urls", url)
+    start("etcd", *listen, "--advertise-client-urls", url, stderr=subprocess.DEVNULL)
     for number in range(12):
         etcdctl(url, "put", f"k{number}", value=b"v" * (1 << 20))
     compare(port, use)
