@@ -86,6 +86,9 @@ impl Expose {
                     .max_unread_bytes(max_bytes)
             })
             .network(network);
+        if self.allow_everyone {
+            server = server.allow_everyone();
+        }
         if let Some(path) = &credentials.key_file {
             server = server.key_file(path);
         }
