@@ -52,7 +52,7 @@ def settings(data: bytes) -> None:
     for text in data.decode(errors="replace"), ticket:
         with suppress(ValueError):
             for url in target.parse_target(text).relays:
-                tokens.Tokens("secret", {}).assign(url)
+                tokens.Tokens({"https://relay.example.org": "secret"}).assign(url)
 
 
 def check(data: bytes) -> None:
