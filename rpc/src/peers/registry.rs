@@ -164,7 +164,8 @@ impl ConnectedPeers {
     /// The calls of the peer also end in memory, and inside a server of tonic or axum. Channels with which the program has dialled the
     /// peer stay open.
     ///
-    /// A server that was given its key or its certificate stores the revocation before this method returns: beside its key file, with the extension
+    /// A server that was given its key or its certificate, that opens a fixed port itself, or whose socket has a path, stores the revocation
+    /// before this method returns: beside its key file, with the extension
     /// `.revoked`, or else in `blixard-rpc` in the user's folder for the state of programs (`~/.local/state`). Other servers name a file with
     /// [`store_revocations`](Self::store_revocations).
     pub fn revoke(&self, peer: impl Into<Peer>, reason: &str) -> usize {
@@ -180,7 +181,7 @@ impl ConnectedPeers {
     }
 
     /// Keeps the revocations in this file, and applies those that it has. Call it before the server starts. It is needed for servers
-    /// that do not know their own key: those without iroh whose TLS is missing or comes from `from_config`, and those inside tonic or axum.
+    /// that know neither their key nor whether their address lasts, such as those inside tonic or axum.
     ///
     /// # Errors
     /// Returns `FAILED_PRECONDITION` if the file cannot be read or written, or has a line that names no peer.
@@ -196,7 +197,7 @@ impl ConnectedPeers {
             .store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    #[cfg(feature = "grpc-tls")]
+    #[cfg(feature = "grpc")]
     pub(crate) fn is_stored(&self) -> bool {
         self.revocations.is_stored()
     }

@@ -42,7 +42,7 @@ impl Revocations {
         let line = line_of(peer, reason).filter(|_| before.as_deref() != Some(reason));
         if line.is_some() && files.is_empty() && self.expects_file.load(Relaxed) {
             warn(&format!(
-                "the revocation of {peer} ends with this process, because the server has no key file: name a file with `store_revocations`"
+                "the revocation of {peer} ends with this process, because the server has no key and no fixed address of its own: name a file with `store_revocations`"
             ));
         }
         for (file, line) in files.iter().filter_map(|file| Some((file, line.as_ref()?))) {
@@ -90,7 +90,7 @@ impl Revocations {
         until(&self.on_revoked, || self.of(peer)).await
     }
 
-    #[cfg(feature = "grpc-tls")]
+    #[cfg(feature = "grpc")]
     pub(super) fn is_stored(&self) -> bool {
         !lock(&self.files).is_empty()
     }
@@ -180,6 +180,7 @@ fn read(file: &StateFile) -> io::Result<HashMap<Peer, String>> {
     let Some((path, text)) = file.read()? else {
         return Ok(HashMap::new());
     };
+    tracing::info!(path = %OneLine(path.display()), "reading the revoked peers");
     let lines = text.lines().map(str::trim).zip(1..);
     lines
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))

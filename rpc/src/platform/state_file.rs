@@ -25,9 +25,18 @@ impl StateFile {
         }
     }
 
+    /// Returns the name that takes the place of the public key, for a server that is known by a path or an address.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn name_of(place: impl AsRef<std::ffi::OsStr>) -> uuid::Uuid {
+        uuid::Uuid::new_v5(
+            &uuid::Uuid::NAMESPACE_URL,
+            place.as_ref().as_encoded_bytes(),
+        )
+    }
+
     /// Returns the file with this extension for a public key. It lies beside the key file. Without a key file, or if its folder is
     /// read-only, as that of a mounted secret is, it lies in the user's folder for the state of programs.
-    #[cfg(any(feature = "iroh", feature = "grpc-tls"))]
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn of_key(
         key: impl std::fmt::Display,
         key_file: Option<&Path>,

@@ -198,11 +198,16 @@ mod unix {
         fs::copy(peer(&[]).get_program(), &program).unwrap();
         let router = Router::new().add(WorkerServer::new(Handler));
         let rule = Authorize::new(Allow::peers([Peer::user(0), Peer::user(4242)]));
+        let ban = |caller: &blixard_rpc::middleware::Caller<'_>| match caller.peer() {
+            Peer::Local { user, .. } if *user != Some(7) => Ok(()),
+            _ => Err(blixard_rpc::Status::permission_denied("banned")),
+        };
         for (name, router, mode, is_admitted) in [
             ("open", router.clone(), 0o666, false),
             ("group", router.clone(), 0o660, true),
             ("everyone", router.clone().allow_everyone(), 0o666, true),
-            ("rule", router.layer(rule), 0o666, true),
+            ("rule", router.clone().layer(rule), 0o666, true),
+            ("ban", router.layer(Authorize::new(ban)), 0o666, false),
         ] {
             let path = folder.path().join(name);
             let listener = tokio::net::UnixListener::bind(&path).unwrap();

@@ -196,9 +196,7 @@ impl LimitsSection {
     /// Returns the pings of a server with this limit of silence, if the file changes them.
     pub(super) fn keep_alive(&self, max_silence: Option<Duration>) -> Option<KeepAlive> {
         self.keep_alive.or(self.keep_alive_timeout)?;
-        let mut pings = max_silence
-            .map(KeepAlive::within)
-            .or_else(|| GrpcConfig::default().keep_alive)?;
+        let mut pings = KeepAlive::of_server(max_silence);
         replace(&mut pings.interval, self.keep_alive);
         replace(&mut pings.timeout, self.keep_alive_timeout);
         Some(pings)

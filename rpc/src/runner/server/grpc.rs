@@ -1,6 +1,13 @@
 //! The gRPC part of a server: a TCP address, local sockets and byte streams, which share one [`GrpcServer`].
 
-use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    ffi::OsString,
+    io,
+    net::SocketAddr,
+    path::{PathBuf, absolute},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +20,7 @@ use crate::{
     status::{Result, Status},
     transport::grpc::{
         ByteStream, GrpcHandle, GrpcServer, Listener, LocalListener, SingleConnection, bind,
-        socket_path, take_stdio,
+        path_of, socket_path, take_stdio,
     },
 };
 
@@ -171,6 +178,10 @@ impl BoundGrpc {
         if let Some(address) = address {
             server.prepare(address)?;
         }
+        let mut places = Vec::from_iter(self.port.as_ref().and_then(|port| port.place.clone()));
+        let paths = self.sockets.iter().flat_map(|it| absolute(it.path()));
+        places.extend(paths.map(OsString::from));
+        server.listens_at(&places)?;
         let served = ServedGrpc {
             address,
             has_tls: server.has_tls(),
@@ -210,6 +221,8 @@ pub(crate) struct ServedGrpc {
 /// A listener of any type.
 struct TcpPort {
     address: Option<SocketAddr>,
+    /// The address or path, if the server has it again after a restart.
+    place: Option<OsString>,
     spawn: Box<dyn FnOnce(GrpcServer) -> GrpcHandle + Send>,
 }
 
@@ -217,6 +230,7 @@ impl TcpPort {
     fn new(listener: impl Listener) -> Self {
         Self {
             address: listener.local_addr(),
+            place: path_of(&listener).map(OsString::from),
             spawn: Box::new(|server| server.spawn(listener)),
         }
     }
@@ -228,6 +242,9 @@ impl TcpPort {
                 .listen(Protocol::Tcp, address.port(), [0; 32])
                 .map(Self::new);
         }
-        bind(address).await.map(Self::new)
+        Ok(Self {
+            place: (address.port() != 0).then(|| address.to_string().into()),
+            ..Self::new(bind(address).await?)
+        })
     }
 }

@@ -152,7 +152,7 @@ impl Default for GrpcConfig {
             max_calls_per_connection: MAX_CALLS_PER_CONNECTION,
             max_message_bytes: MAX_MESSAGE_BYTES,
             max_inbound_bytes: MAX_INBOUND_BYTES,
-            keep_alive: Some(KeepAlive::within(MAX_SILENCE)),
+            keep_alive: Some(KeepAlive::of_server(None)),
         }
     }
 }
@@ -174,6 +174,11 @@ impl KeepAlive {
             interval: Self::default().interval.min(max_silence),
             timeout: max_silence,
         }
+    }
+
+    /// Returns the default pings of a server whose router has this limit.
+    pub(crate) fn of_server(max_silence: Option<Duration>) -> Self {
+        Self::within(max_silence.unwrap_or(MAX_SILENCE))
     }
 
     /// Returns the limit of silence. A longer timeout of the pings raises it.

@@ -29,7 +29,7 @@ use super::{
     peer::IrohPeer,
     quic::Quic,
     quotas::{MAX_CALLS, MAX_UNREAD_BYTES, MIN_RESERVES},
-    ticket::{Holder, KeySource, Permission, Tickets, restricted},
+    ticket::{Holder, KeySource, Permission, Tickets, refuse, restricted},
     turns::Turns,
 };
 use crate::{
@@ -38,9 +38,8 @@ use crate::{
         Setting,
     },
     call::{GRACE, Peer, Shutdown, Standing},
-    code::Code,
     connection::Phase,
-    link::{self, CloseCode, FirstStream, Limits, Peaks, REFUSED_CODE, ServedPeer, Services},
+    link::{self, CloseCode, FirstStream, Limits, Peaks, ServedPeer, Services},
     peers::Presence,
     platform::{Instant, JoinSet, after, sleep_until, spawn, timeout},
     server::Router,
@@ -459,11 +458,8 @@ impl IrohServer {
     ) -> Result<Option<(FirstStream<L>, Permission)>, Option<Status>> {
         // Behind the router of iroh, a server may never have been opened.
         if let Err(refusal) = self.check_rule() {
-            connection.close_with(
-                REFUSED_CODE + Code::PermissionDenied.number(),
-                refusal.message(),
-            );
-            return Err(Some(refusal));
+            let refusal = Status::permission_denied(refusal.message());
+            return Err(Some(refuse(connection, refusal)));
         }
         if self.0.router.names_its_callers() {
             return Ok(None);

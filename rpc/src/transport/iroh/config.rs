@@ -77,7 +77,7 @@ pub fn transport_config() -> QuicTransportConfig {
 }
 
 pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBuilder {
-    // `ack_frequency_config` would make uploads about a tenth faster, but must stay unset. noq (1.4 to 1.6) writes the frame of this
+    // `ack_frequency_config` would make uploads about a tenth faster, but must stay unset. noq (1.4 to 1.7) writes the frame of this
     // extension without checking that the packet has room. The process aborts if a peer is lost before it has acknowledged the frame.
     QuicTransportConfig::builder()
         // Streams for calls, and a lane for each priority and direction.

@@ -142,9 +142,14 @@ impl Tickets {
                 "the client has not presented its ticket within {max_wait:?}"
             )),
         };
-        link.close_with(REFUSED_CODE + refusal.code().number(), refusal.message());
-        Err(Some(refusal))
+        Err(Some(refuse(link, refusal)))
     }
+}
+
+/// Closes a connection so that its client reports this status, and returns the status.
+pub(super) fn refuse(link: &impl Quic, refusal: Status) -> Status {
+    link.close_with(REFUSED_CODE + refusal.code().number(), refusal.message());
+    refusal
 }
 
 impl Holder {

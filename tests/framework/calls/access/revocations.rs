@@ -143,6 +143,61 @@ async fn a_revocation_outlasts_a_renewal_of_the_certificate_with_a_new_key() {
     assert!(!renew_and_start("hub").await.reinstate(&stolen));
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn a_server_without_a_key_finds_its_revocations_by_its_address() {
+    use std::time::Duration;
+
+    let folder = Folder::new("access");
+    // Linux gives these ports to no other socket by itself.
+    let mut ports = (21_000..22_000).map(|port| format!("127.0.0.1:{port}"));
+    let mut free = || {
+        ports
+            .find(|it| std::net::TcpListener::bind(it).is_ok())
+            .unwrap()
+    };
+    let path = |name| folder.path().join(name).display().to_string();
+    let stolen = Peer::Key([7; 32]);
+    for (way, place, is_stored) in [
+        ("serve", free(), true),
+        ("serve", "127.0.0.1:0".to_owned(), false),
+        ("bind", free(), true),
+        ("bind", "127.0.0.1:0".to_owned(), false),
+        ("local", path("local"), true),
+        ("listener", path("listener"), true),
+    ] {
+        let run = async |change: &dyn Fn(&ConnectedPeers) -> bool| {
+            let peers = ConnectedPeers::new();
+            let router = Safe::default().router().peers(&peers);
+            match way {
+                "serve" | "local" => {
+                    let server = blixard_rpc::serve(router);
+                    let server = match way {
+                        "serve" => server.grpc(&*place),
+                        _ => server.local(&place),
+                    };
+                    server.spawn().await.unwrap().shutdown().await;
+                }
+                "bind" => {
+                    let server = GrpcServer::new(router).bind(&place).await.unwrap();
+                    server.shutdown(Duration::ZERO).await;
+                }
+                _ => {
+                    let listener = tokio::net::UnixListener::bind(&place).unwrap();
+                    let server = GrpcServer::new(router).spawn(listener);
+                    server.shutdown(Duration::ZERO).await;
+                    std::fs::remove_file(&place).unwrap();
+                }
+            }
+            change(&peers)
+        };
+        assert!(run(&|peers| peers.revoke(&stolen, "stolen") == 0).await);
+        let reinstate = |peers: &ConnectedPeers| peers.reinstate(&stolen);
+        assert_eq!(run(&reinstate).await, is_stored, "{way} {place}");
+        assert!(!run(&reinstate).await, "{way} {place}");
+    }
+}
+
 #[tokio::test]
 async fn a_revocation_ends_what_the_server_offers_to_a_peer_that_it_has_dialled() {
     let safe = Safe::default();

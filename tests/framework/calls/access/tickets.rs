@@ -196,6 +196,21 @@ async fn the_first_call_may_be_large() {
 }
 
 #[tokio::test]
+async fn the_stranger_of_a_grpc_server_has_an_address() {
+    for (permits_addresses, starts) in [(true, false), (false, true)] {
+        let rule = move |caller: &Caller<'_>| {
+            if matches!(caller.peer(), blixard_rpc::Peer::Address(_)) == permits_addresses {
+                return Ok(());
+            }
+            Err(Status::permission_denied("unknown"))
+        };
+        let router = Safe::default().router().layer(Authorize::new(rule));
+        let server = serve(router).grpc("0.0.0.0:0").plaintext().spawn().await;
+        assert_eq!(server.is_ok(), starts, "{server:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_rule_that_refuses_no_stranger_does_not_open_a_server() {
     let banned = SecretKey::generate().public();
     let router = Safe::default()

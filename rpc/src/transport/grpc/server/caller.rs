@@ -86,16 +86,11 @@ pub(super) fn of_socket(io: &dyn Any, peer: &Peer) -> HttpCaller {
     if let Some(stream) = unix_socket(io) {
         for_tonic.insert(stream.connect_info());
     }
+    let caller = of_extensions(&for_tonic);
     HttpCaller {
         for_tonic: Some(Arc::new(for_tonic)),
         is_irreplaceable: given.is_some(),
-        address: match peer {
-            Peer::Address(address) => Some(*address),
-            _ => None,
-        },
-        #[cfg(unix)]
-        unix_credentials: unix_socket(io).and_then(|it| it.peer_cred().ok()),
-        ..HttpCaller::default()
+        ..caller
     }
 }
 
@@ -125,7 +120,7 @@ impl<I> Connected for Rewind<I> {
     }
 }
 
-/// Describes the client of a request that tonic's server has received.
+/// Describes a client by the values that tonic's server gives a request.
 pub(super) fn of_extensions(extensions: &http::Extensions) -> HttpCaller {
     let tcp = extensions.get::<tonic_server::TcpConnectInfo>();
     #[cfg(feature = "grpc-tls")]

@@ -1,9 +1,18 @@
 //! [`GrpcServer`]: accepts connections and serves a [`Router`] on them. The modules `handshake` and `http2` handle each connection.
 
-use std::{future::pending, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    ffi::OsStr,
+    fmt::Display,
+    future::pending,
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::{
-    net::ToSocketAddrs,
+    net::{ToSocketAddrs, lookup_host},
     sync::oneshot,
     task::JoinHandle,
     time::{Instant, sleep, timeout},
@@ -23,7 +32,7 @@ use super::{
 use super::{connect::ConnectProtocol, route_service::Routes};
 #[cfg(unix)]
 use crate::middleware::Authorize;
-use crate::platform;
+use crate::platform::{self, StateFile};
 use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
@@ -95,10 +104,7 @@ impl GrpcServer {
             total.set(config.max_inbound_bytes, "GrpcConfig::max_inbound_bytes");
         }
         if config.keep_alive == GrpcConfig::default().keep_alive {
-            config.keep_alive = router
-                .max_silence
-                .map(KeepAlive::within)
-                .or(config.keep_alive);
+            config.keep_alive = Some(KeepAlive::of_server(router.max_silence));
         }
         Self {
             router,
@@ -157,17 +163,22 @@ impl GrpcServer {
     pub(crate) fn prepare(&self, address: SocketAddr) -> Result<()> {
         self.check_exposure(address)?;
         #[cfg(feature = "grpc-tls")]
-        if let Some(peers) = self
-            .router
-            .peers
-            .as_ref()
-            .filter(|peers| !peers.is_stored())
-        {
-            for name in self.tls.iter().flat_map(ServerTls::key_names) {
-                peers.store_in(platform::StateFile::of_key(name, None, "revoked"))?;
-            }
-        }
+        self.store_revocations(self.tls.iter().flat_map(ServerTls::key_names))?;
         Ok(())
+    }
+
+    /// Stores the revocations under the addresses and paths at which clients find the server again after a restart, unless they have a file.
+    pub(crate) fn listens_at(&self, places: &[impl AsRef<OsStr>]) -> Result<()> {
+        self.store_revocations(places.iter().map(StateFile::name_of))
+    }
+
+    fn store_revocations(&self, mut names: impl Iterator<Item: Display>) -> Result<()> {
+        match &self.router.peers {
+            Some(peers) if !peers.is_stored() => {
+                names.try_for_each(|name| peers.store_in(StateFile::of_key(name, None, "revoked")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the author has asked for everything that listening on `address` exposes.
@@ -177,7 +188,7 @@ impl GrpcServer {
         }
         let checks_certificates = self.checks_certificates();
         if !checks_certificates {
-            self.router.check_rule(Peer::Unknown)?;
+            self.router.check_rule(UNKNOWN_HOST)?;
         }
         let mut missing = Vec::new();
         if !self.has_tls() && !self.allows_plaintext {
@@ -326,9 +337,12 @@ impl GrpcServer {
     /// Returns an error if the address cannot be bound. Beyond loopback, the server also needs TLS or [`plaintext`](Self::plaintext), and a
     /// rule or [`Router::allow_everyone`].
     pub async fn bind(self, address: impl ToSocketAddrs) -> io::Result<GrpcHandle> {
-        let listener = listener::bind(address).await?;
-        if let Some(address) = Listener::local_addr(&listener) {
-            self.prepare(address)?;
+        let named = Vec::from_iter(lookup_host(address).await?);
+        let listener = listener::bind(&named[..]).await?;
+        let address = listener.local_addr()?;
+        self.prepare(address)?;
+        if named.contains(&address) {
+            self.listens_at(&[address.to_string()])?;
         }
         Ok(self.spawn(listener))
     }
@@ -336,24 +350,28 @@ impl GrpcServer {
     /// Serves the connections of a listener until [`GrpcHandle::shutdown`]. Prefer [`serve`](crate::serve), unless the program opens its
     /// own listener.
     ///
-    /// On a Unix socket that all users can open, a server without a rule or [`Router::allow_everyone`] admits only its own user and root.
+    /// On a Unix socket that all users can open, a server admits only its own user and root, unless it has a rule that refuses strangers, or
+    /// [`Router::allow_everyone`].
     ///
     /// # Panics
-    /// Panics if it is called outside of a tokio runtime, or if [`bind`](Self::bind) would refuse the address of the listener.
+    /// Panics if it is called outside of a tokio runtime, if [`bind`](Self::bind) would refuse the address of the listener, or if the stored
+    /// revocations cannot be read.
     #[must_use]
     #[track_caller]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
         #[cfg(unix)]
         if listener::is_open_to_all_users(&listener)
             && !self.checks_certificates()
-            && !self.router.names_its_callers()
+            && (!self.router.names_its_callers() || self.router.check_rule(UNKNOWN_USER).is_err())
         {
             let router = self.router.layer(Authorize::new(listener::only_the_owner));
             return Self { router, ..self }.spawn(listener);
         }
-        if let Some(address) = listener.local_addr()
-            && let Err(refusal) = self.prepare(address)
-        {
+        let prepared = match listener.local_addr() {
+            Some(address) => self.prepare(address),
+            None => self.listens_at(listener::path_of(&listener).as_slice()),
+        };
+        if let Err(refusal) = prepared {
             panic!("{}", refusal.message());
         }
         let security = Security {
@@ -532,6 +550,19 @@ async fn accept_all<L: Listener>(
     drop(listener);
     shared.admission.drain(until);
 }
+
+/// A caller that no rule knows. The address is reserved for documentation.
+const UNKNOWN_HOST: Peer = Peer::Address(SocketAddr::new(
+    IpAddr::V4(Ipv4Addr::new(203, 0, 113, 201)),
+    49152,
+));
+
+/// A local caller that no rule knows.
+#[cfg(unix)]
+const UNKNOWN_USER: Peer = Peer::Local {
+    user: Some(u32::MAX),
+    process: Some(u32::MAX),
+};
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, which an immediate retry would not solve.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

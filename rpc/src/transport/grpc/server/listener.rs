@@ -1,6 +1,6 @@
 //! [`Listener`]: source of the connections of a server.
 
-use std::{future::Future, io, net::SocketAddr};
+use std::{any::Any, future::Future, io, net::SocketAddr, path::PathBuf};
 
 #[cfg(target_os = "linux")]
 use socket2::{SockFilter, SockRef};
@@ -175,15 +175,23 @@ impl Listener for tokio::net::UnixListener {
 
 /// Returns whether this is a Unix socket whose permissions exclude nobody, as those of systemd and abstract ones by default.
 #[cfg(unix)]
-pub(super) fn is_open_to_all_users(listener: &dyn std::any::Any) -> bool {
+pub(super) fn is_open_to_all_users(listener: &dyn Any) -> bool {
     use std::os::unix::fs::MetadataExt as _;
 
-    let mode = |it: &tokio::net::UnixListener| {
-        Some(it.local_addr().ok()?.as_pathname()?.metadata().ok()?.mode())
-    };
-    listener
-        .downcast_ref()
-        .is_some_and(|it| mode(it).is_none_or(|mode| mode & 0o002 != 0))
+    let file = || path_of(listener)?.metadata().ok();
+    listener.is::<tokio::net::UnixListener>() && file().is_none_or(|it| it.mode() & 0o002 != 0)
+}
+
+/// Returns the absolute path of a Unix socket that has a file.
+#[cfg(unix)]
+pub(crate) fn path_of(listener: &dyn Any) -> Option<PathBuf> {
+    let socket = listener.downcast_ref::<tokio::net::UnixListener>()?;
+    std::path::absolute(socket.local_addr().ok()?.as_pathname()?).ok()
+}
+
+#[cfg(not(unix))]
+pub(crate) const fn path_of(_: &dyn Any) -> Option<PathBuf> {
+    None
 }
 
 /// The rule for such a socket.
@@ -196,7 +204,7 @@ pub(super) fn only_the_owner(caller: &crate::middleware::Caller<'_>) -> crate::R
         } if owners.contains(user) => Ok(()),
         _ => Err(crate::Status::permission_denied(
             "all users can open this socket, so the server admits only its own user: give the socket other permissions, \
-             or give the server a rule such as `Authorize`, or `.allow_everyone()`",
+             or give the server a rule that refuses strangers, such as `Authorize`, or `.allow_everyone()`",
         )),
     }
 }

@@ -16,7 +16,6 @@ use tokio_rustls::{
     },
     server,
 };
-use uuid::Uuid;
 use webpki::EndEntityCert;
 
 use super::{
@@ -31,6 +30,7 @@ use crate::credentials::{self, invalid};
 use crate::{
     call::{Certificate, Peer},
     observe::Side,
+    platform::StateFile,
     status::{Result, Status},
 };
 
@@ -159,8 +159,7 @@ impl ServerTls {
         let key = key.into();
         // A renewal can bring a new key, which clients do not notice. Revoked clients must not return then.
         let path = std::path::absolute(&key).unwrap_or_else(|_| key.clone());
-        let name = Uuid::new_v5(&Uuid::NAMESPACE_URL, path.as_os_str().as_encoded_bytes());
-        self.key_names.push(name.to_string());
+        self.key_names.push(StateFile::name_of(path).to_string());
         let files = CertificateFiles::open(Side::Server, certificates.into(), key)?;
         Arc::make_mut(&mut self.config).cert_resolver = Arc::new(files);
         Ok(self)
