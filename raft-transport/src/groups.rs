@@ -21,7 +21,7 @@ use crate::{
     inbound::Inbound,
     metrics,
     state::{Refused, lock},
-    transport::Transport,
+    transport::{Transport, with_remedy},
 };
 
 /// Serves several Raft groups on one server. A request goes to the group whose [name](crate::TransportConfig::cluster) it contains.
@@ -83,7 +83,11 @@ impl Groups {
     /// Returns the rule that admits the members of all served groups, like [`Transport::members_only`].
     pub fn members_only(&self) -> impl Fn(&Caller<'_>) -> Result<()> + Clone + Send + Sync + use<> {
         let groups = self.clone();
-        move |caller| groups.check_member(caller.peer())
+        move |caller| {
+            groups
+                .check_member(caller.peer())
+                .map_err(|it| with_remedy(&it))
+        }
     }
 
     /// Returns the [metrics](Transport::metrics) of all groups, with the additional label `cluster`.

@@ -77,7 +77,7 @@ impl Transport {
             if shared.knows(caller.peer()) {
                 return Ok(());
             }
-            Err(shared.refuse_stranger(caller.peer()))
+            Err(with_remedy(&shared.refuse_stranger(caller.peer())))
         }
     }
 
@@ -265,4 +265,11 @@ impl fmt::Debug for Transport {
             .field("members", &self.members())
             .finish_non_exhaustive()
     }
+}
+
+/// Completes a refusal of `members_only`.
+pub(crate) fn with_remedy(refusal: &Status) -> Status {
+    let remedy =
+        "to admit other clients, permit their keys before `members_only` in the rule of the server";
+    Status::new(refusal.code(), format!("{}; {remedy}", refusal.message()))
 }

@@ -44,6 +44,7 @@ fn a_stranger_reaches_no_service_of_a_member() {
                 .await
                 .unwrap_err();
             assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+            assert!(status.message().contains("members_only"), "{status}");
         }
     });
 }

@@ -134,7 +134,7 @@ impl Poll<'_> {
         let open = |answered: &BTreeSet<_>| -> Vec<MemberId> {
             let state = lock(&self.readers.state);
             let is_settled = |id| {
-                state.is_alike(id)
+                state.needs_no_question(id)
                     || state
                         .program_of(id)
                         .is_some_and(|it| answered.contains(&it))
@@ -183,7 +183,7 @@ impl Poll<'_> {
         let silent = lock(&self.readers.state).silent_member();
         for (verdict, value) in verdicts.iter_mut().zip(self.values) {
             if let Some(id) = silent.filter(|_| verdict.is_none() && !has_one_reading::<T>(value)) {
-                let cause = "0.1.2 would take a flattened `None` or a variant of an untagged enum for another `#[message]`";
+                let cause = "it has never answered or runs 0.1.2, which would take a flattened `None` or a variant of an untagged enum for another `#[message]`";
                 *verdict =
                     Some(self.refusal(id, cause, "start that member with 0.2 or later first"));
             }

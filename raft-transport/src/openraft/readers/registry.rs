@@ -147,7 +147,7 @@ impl Readers {
         }
     }
 
-    /// Returns whether no member needs a question, because each runs this program.
+    /// Returns whether each member runs this program.
     pub(crate) fn are_alike(&self) -> bool {
         let state = lock(&self.state);
         let members = state.electors().members;
@@ -182,7 +182,7 @@ impl State {
     }
 
     /// Returns whether a question to this member would tell nothing.
-    pub(super) fn is_alike(&self, id: MemberId) -> bool {
+    pub(super) fn needs_no_question(&self, id: MemberId) -> bool {
         self.program_of(id)
             .is_some_and(|it| it == self.own || it == SILENT)
     }
@@ -239,9 +239,13 @@ mod tests {
     fn members_of_earlier_releases_are_not_asked() {
         let leader = member(1);
         leader.hear(2, None, false);
-        assert!(!lock(&leader.state).is_alike(3));
+        assert!(!lock(&leader.state).needs_no_question(3));
         leader.hear(3, Some(&Notes::default()), false);
-        assert!([2, 3].iter().all(|id| lock(&leader.state).is_alike(*id)));
+        assert!(
+            [2, 3]
+                .iter()
+                .all(|id| lock(&leader.state).needs_no_question(*id))
+        );
         assert!(leader.notes_for(3).readers.is_empty());
     }
 
