@@ -51,6 +51,8 @@ fn check(data: &[u8]) {
         // An empty authority grows to `localhost`, and an incomplete last frame is held back.
         let filled_in = rewritten.windows(9).filter(|it| it == b"localhost").count();
         assert!(rewritten.len() <= rest.len() + 10 * filled_in);
+        // Only an empty authority with a literal name shrinks, by at most two bytes.
+        assert!(rewritten.len() + 2 * filled_in >= complete_bytes(rest));
         let passed_on = scan(&rewritten, chunk_bytes);
         assert!(seen.starts_with(&passed_on) && seen.len() - passed_on.len() <= 1);
         let remote = read(PathAuthority::new(chunks, false));
@@ -67,6 +69,18 @@ fn check(data: &[u8]) {
         (seen, rewritten, delayed)
     });
     assert_eq!(whole, split);
+}
+
+/// Returns the length of the stream without an incomplete last frame.
+fn complete_bytes(stream: &[u8]) -> usize {
+    let (mut scanner, mut read, mut complete) = (FrameScanner::default(), 0, 0);
+    while read < stream.len() {
+        read += scanner.advance(&stream[read..]).1;
+        if scanner.is_between_frames() {
+            complete = read;
+        }
+    }
+    complete
 }
 
 fn scan(stream: &[u8], chunk_bytes: usize) -> Vec<Seen> {

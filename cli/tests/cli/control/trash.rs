@@ -129,6 +129,15 @@ async fn disks_snapshots_and_images_come_back() {
     site.bring_back("").await;
     site.ok("blixard image get gold && blixard image rm gold -n 1")
         .await;
+
+    // Only the administrator reaches both nodes.
+    site.write("c/node-2/images/silver.raw", [2; 4096]);
+    site.ok("blixard image share silver silver.raw -n 2").await;
+    super::site::cut(2);
+    site.says("image share silver base.raw -n 1", 1, "on node 2")
+        .await;
+    super::site::reconnect();
+
     site.stop(2).await;
     site.says("image share gold base.raw -n 1", 3, "add --allow-partial")
         .await;
