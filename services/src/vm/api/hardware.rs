@@ -165,7 +165,7 @@ pub struct GetHardwareResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CheckHardwareResponse {
-    /// Whether the node keeps the slots of a machine that moves to it. Nodes up to 0.1.2 drop them.
+    /// Whether the node keeps the slots of a machine that moves to it.
     #[empty_if_missing]
     pub keeps_slots: bool,
 }
