@@ -39,9 +39,11 @@ pub(crate) struct Rights {
 impl Rights {
     /// Returns whether the only protection is a rule that refuses nothing to this new caller.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(crate) fn are_open_to(&self, stranger: Peer) -> bool {
+    pub(crate) fn are_open_to(&self, stranger: Peer, has_other_paths: bool) -> bool {
         let rule = self.rule.as_ref().filter(|_| self.roles.is_none());
-        rule.is_some_and(|it| it.permits_everything(&Session::without_values(stranger)))
+        rule.is_some_and(|it| {
+            it.permits_everything(&Session::without_values(stranger), has_other_paths)
+        })
     }
 }
 

@@ -95,7 +95,7 @@ impl Revocations {
         !lock(&self.files).is_empty()
     }
 
-    /// Adds the revocations of `file`, and stores all others in it.
+    /// Adds the revocations of `file`. Afterwards, each file has all revocations.
     pub(super) fn store_in(&self, file: StateFile) -> Result<()> {
         let mut files = lock(&self.files);
         if files.contains(&file) {
@@ -105,14 +105,16 @@ impl Revocations {
             Status::failed_precondition(format!("cannot use the file of revoked peers {error}"))
         };
         let stored = read(&file).map_err(failed)?;
-        let has_more = self.change(|reasons| {
-            let has_more = reasons.keys().any(|peer| !stored.contains_key(peer));
+        let in_file = stored.len();
+        let (before, after) = self.change(|reasons| {
+            let before = reasons.len();
             reasons.extend(stored);
-            has_more
+            (before, reasons.len())
         });
         self.on_revoked.notify_waiters();
-        if has_more {
-            self.write(&file).map_err(failed)?;
+        let others = files.iter().filter(|_| before < after);
+        for outdated in others.chain((in_file < after).then_some(&file)) {
+            self.write(outdated).map_err(failed)?;
         }
         files.push(file);
         Ok(())
@@ -188,7 +190,7 @@ fn read(file: &StateFile) -> io::Result<HashMap<Peer, String>> {
             let (name, reason) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
             let peer = peer_of(name).ok_or_else(|| {
                 io::Error::other(format!(
-                    "{}: line {number} names no peer; write `key:` with 64 hexadecimal digits, or delete the line",
+                    "{}: line {number} names no peer; write `key:` with 64 hexadecimal digits, `address:IP` or `user:ID`, or delete the line",
                     path.display()
                 ))
             })?;

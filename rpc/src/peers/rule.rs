@@ -69,13 +69,20 @@ impl Rule {
     }
 
     /// Returns whether the rule at once permits everything to a new caller. A rule that has to wait counts as one that refuses.
+    ///
+    /// A rule that refuses only unknown paths protects nothing, unless the server `has_other_paths` than those of its methods.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(super) fn permits_everything(&self, stranger: &Arc<Arrival>) -> bool {
+    pub(super) fn permits_everything(
+        &self,
+        stranger: &Arc<Arrival>,
+        has_other_paths: bool,
+    ) -> bool {
         use futures_util::FutureExt as _;
 
         let own = self.methods.iter().map(|method| Method::Known(method));
-        let mut methods = [Method::Path(JOIN_PATH.into())].into_iter().chain(own);
-        methods.all(|method| {
+        let other =
+            (has_other_paths || self.methods.is_empty()).then(|| Method::Path(JOIN_PATH.into()));
+        own.chain(other).all(|method| {
             let authorizers = self.authorizers.clone();
             let question = Proof {
                 authorizers,

@@ -131,7 +131,7 @@ impl StateFile {
     }
 
     /// Returns the place that has the file. Our own link counts only while its file exists, but a broken link of the user is an error.
-    fn existing(&self) -> Option<&PathBuf> {
+    pub(crate) fn existing(&self) -> Option<&PathBuf> {
         let named = self
             .named
             .as_ref()

@@ -264,9 +264,12 @@ impl Router {
     /// Checks that the rule refuses something to a stranger. A rule that only logs or counts would otherwise open a closed server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn check_rule(&self, stranger: Peer) -> Result<()> {
+        let has_other_paths = self.has_fallback() || self.undescribed().next().is_some();
         if self.allows_everyone
             || self.admit.is_some()
-            || !self.rights(&stranger).are_open_to(stranger)
+            || !self
+                .rights(&stranger)
+                .are_open_to(stranger, has_other_paths)
         {
             return Ok(());
         }

@@ -198,6 +198,27 @@ async fn a_server_without_a_key_finds_its_revocations_by_its_address() {
     }
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn revocations_stay_when_their_server_gets_a_key() {
+    let (folder, stolen) = (Folder::new("access"), Peer::Key([7; 32]));
+    let run = async |has_key: bool, socket: &str| {
+        let peers = ConnectedPeers::new();
+        let mut server = blixard_rpc::serve(Safe::default().router().peers(&peers))
+            .local(folder.path().join(socket));
+        if has_key {
+            server = server
+                .bind("127.0.0.1:0")
+                .key_file(folder.path().join("key"));
+        }
+        server.spawn().await.unwrap().shutdown().await;
+        peers
+    };
+    run(false, "first").await.revoke(&stolen, "stolen");
+    run(true, "first").await;
+    assert!(run(true, "second").await.reinstate(&stolen));
+}
+
 #[tokio::test]
 async fn a_revocation_ends_what_the_server_offers_to_a_peer_that_it_has_dialled() {
     let safe = Safe::default();

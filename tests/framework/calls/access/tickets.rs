@@ -211,6 +211,22 @@ async fn the_stranger_of_a_grpc_server_has_an_address() {
 }
 
 #[tokio::test]
+async fn a_rule_that_refuses_only_paths_that_the_server_lacks_does_not_open_it() {
+    let known_methods = |caller: &Caller<'_>| match caller.method() {
+        Some(_) => Ok(()),
+        None => Err(Status::permission_denied("unknown method")),
+    };
+    let router = Safe::default()
+        .router()
+        .layer(Authorize::new(known_methods));
+    let on_all_addresses = serve(router.clone()).grpc("0.0.0.0:0").plaintext();
+    for server in [on_loopback(router), on_all_addresses] {
+        let refusal = server.spawn().await.unwrap_err();
+        assert!(refusal.message().contains("to a stranger"), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_rule_that_refuses_no_stranger_does_not_open_a_server() {
     let banned = SecretKey::generate().public();
     let router = Safe::default()

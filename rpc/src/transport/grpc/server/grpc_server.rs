@@ -172,13 +172,16 @@ impl GrpcServer {
         self.store_revocations(places.iter().map(StateFile::name_of))
     }
 
-    fn store_revocations(&self, mut names: impl Iterator<Item: Display>) -> Result<()> {
-        match &self.router.peers {
-            Some(peers) if !peers.is_stored() => {
-                names.try_for_each(|name| peers.store_in(StateFile::of_key(name, None, "revoked")))
-            }
-            _ => Ok(()),
-        }
+    /// A file that exists applies in any case, so that its revocations stay when the server gets a key.
+    fn store_revocations(&self, names: impl Iterator<Item: Display>) -> Result<()> {
+        let Some(peers) = &self.router.peers else {
+            return Ok(());
+        };
+        let needs_file = !peers.is_stored();
+        names
+            .map(|name| StateFile::of_key(name, None, "revoked"))
+            .filter(|file| needs_file || file.existing().is_some())
+            .try_for_each(|file| peers.store_in(file))
     }
 
     /// Checks that the author has asked for everything that listening on `address` exposes.
