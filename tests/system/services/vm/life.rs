@@ -2,17 +2,21 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use blixard_harness::net::{dial, serve, soon};
+use blixard_harness::{
+    net::{dial, serve, soon},
+    tools::installed,
+};
 use blixard_rpc::{
     Channel, Pool, Router,
     transport::grpc::{GrpcConnector, GrpcServer},
 };
 use blixard_services::vm::{
     Accelerator, Cause, Change, DesiredState, Qemu, ResetPolicy, VmState, Vms, VmsClient,
+    backend::{Guest as _, GuestEvent, Hypervisor as _, MachineId},
 };
 use tokio::net::TcpListener;
 
-use crate::vm::node::{Node, QEMU, Terminal, is_there, nano, until, until_gone, until_vm};
+use crate::vm::node::{Folder, Node, QEMU, Terminal, is_there, nano, until, until_gone, until_vm};
 
 const MINUTE: Option<Duration> = Some(Duration::from_secs(60));
 
@@ -240,10 +244,10 @@ async fn the_accelerator_is_probed_and_cached() {
 /// A daemon that is killed during the accelerator probe leaves a process, which the next daemon kills.
 #[test]
 fn a_leftover_probe_is_killed() {
-    if !blixard_harness::tools::installed(QEMU) {
+    if !installed(QEMU) {
         return;
     }
-    let folder = crate::vm::node::Folder::new();
+    let folder = Folder::new();
     let config = folder.config();
     std::fs::create_dir_all(&config.run).unwrap();
     let kernel = config.run.join("probe.elf");
@@ -268,12 +272,12 @@ fn a_leftover_probe_is_killed() {
 
 #[tokio::test]
 async fn a_missing_or_broken_qemu_is_reported_and_leaves_nothing() {
-    if !blixard_harness::tools::installed(QEMU) {
+    if !installed(QEMU) {
         return;
     }
     let broken = "#!/bin/sh\necho 'no such machine' >&2\nexit 7\n";
     for (name, expected) in [("none", "install QEMU"), ("dies", "no such machine")] {
-        let folder = crate::vm::node::Folder::new();
+        let folder = Folder::new();
         let mut config = folder.config();
         config.binary = folder.0.join(name);
         if name == "dies" {
@@ -325,4 +329,27 @@ async fn a_machine_starts_quickly() {
         took[10], took[18]
     );
     assert!(took[10] < Duration::from_secs(5), "{took:?}");
+}
+
+/// QEMU pauses a guest at the end of a move, and the node resumes it if the move then fails.
+#[tokio::test]
+async fn a_pause_that_has_ended_is_not_reported() {
+    if !installed(QEMU) {
+        return;
+    }
+    let folder = Folder::new();
+    let id = MachineId {
+        name: "web".into(),
+        uuid: "00000000-0000-4000-8000-000000000001".parse().unwrap(),
+    };
+    let qemu = Qemu::open(folder.config()).unwrap();
+    let mut guest = qemu.launch(&id, &nano()).await.unwrap();
+    guest.resume().await.unwrap();
+    assert_eq!(soon(guest.event()).await, GuestEvent::Running);
+
+    guest.pause().await.unwrap();
+    guest.resume().await.unwrap();
+    assert_eq!(soon(guest.event()).await, GuestEvent::Running);
+    guest.pause().await.unwrap();
+    assert_eq!(soon(guest.event()).await, GuestEvent::Paused(None));
 }

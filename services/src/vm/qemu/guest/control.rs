@@ -498,9 +498,11 @@ impl Guest for QemuGuest {
         loop {
             // If this is cancelled, the next call asks again.
             if self.is_pause_unexplained {
-                let why = self.cause_of_pause().await;
+                let pause = self.explain_pause().await;
                 self.is_pause_unexplained = false;
-                return GuestEvent::Paused(why);
+                if let Some(event) = pause {
+                    return event;
+                }
             }
             if self.is_unreported
                 && let Some(event) = self.report_state().await
@@ -559,12 +561,15 @@ impl Guest for QemuGuest {
 }
 
 impl QemuGuest {
-    /// Returns the reason if QEMU has paused the guest because of a disk. The end of a guest has an event of its own.
-    async fn cause_of_pause(&mut self) -> Option<String> {
-        let status = self.command("query-status").await.ok()?;
-        match status["status"] == "io-error" {
-            true => Some(self.disk_error().await),
-            false => None,
+    /// Returns the event for a pause, with the reason if a disk has caused it. The end of a guest has an event of its own.
+    ///
+    /// Returns `None` if the guest already runs again, as it does after a move has failed in its last moment.
+    async fn explain_pause(&mut self) -> Option<GuestEvent> {
+        let status = self.command("query-status").await.unwrap_or_default();
+        match status["status"].as_str() {
+            Some("running") => None,
+            Some("io-error") => Some(GuestEvent::Paused(Some(self.disk_error().await))),
+            _ => Some(GuestEvent::Paused(None)),
         }
     }
 
