@@ -61,6 +61,7 @@ macro_rules! stocks {
         }
 
         #[message]
+        #[derive(Clone)]
         pub(crate) struct $name {
             #[prost]
             inner: $inner,
