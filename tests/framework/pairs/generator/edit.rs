@@ -283,8 +283,13 @@ impl Edit {
                     Some(_) => None,
                     None => Some(random.payload(new, 1)?),
                 };
-                let is_like_empty =
-                    |it: &Option<Type>| it.as_ref().is_none_or(|it| is_fields(new, it));
+                let is_like_empty = |it: &Option<Type>| {
+                    it.as_ref().is_none_or(|it| {
+                        new.declared(it, Kind::Fields).is_some_and(|fields| {
+                            fields.numbered().iter().all(|it| new.may_miss(it.1))
+                        })
+                    })
+                };
                 let has_required =
                     requires_value(new, before.as_ref()) || requires_value(new, after.as_ref());
                 new.is_retyped |= !is_like_empty(&before) || !is_like_empty(&after) || has_required;

@@ -155,6 +155,12 @@ impl Service {
         }
     }
 
+    /// Returns whether a receiver accepts a message from a sender that lacks this field.
+    pub(crate) fn may_miss(&self, field: &Member) -> bool {
+        let is_optional = |of| self.is_option(of) || field.may_be_missing && !self.requires(of);
+        field.data.iter().all(is_optional)
+    }
+
     pub(crate) fn has_prost(&self) -> bool {
         self.types().any(Type::is_prost)
     }

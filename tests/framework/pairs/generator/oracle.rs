@@ -89,11 +89,8 @@ fn surplus<'a>(own: &'a Declaration, other: &'a Declaration) -> impl Iterator<It
 
 /// Returns whether calls work without the members that only `own` has. In a map, two keys could become equal.
 fn may_lack(service: &Service, index: usize, own: &Declaration, other: &Declaration) -> bool {
-    surplus(own, other).all(|it| {
-        let may_be_missing =
-            |of| service.is_option(of) || it.may_be_missing && !service.requires(of);
-        !service.is_in_key(index) && (own.is_enum() || it.data.iter().all(may_be_missing))
-    })
+    surplus(own, other)
+        .all(|it| !service.is_in_key(index) && (own.is_enum() || service.may_miss(it)))
 }
 
 /// Returns whether only their order identifies the fields.

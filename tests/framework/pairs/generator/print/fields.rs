@@ -8,7 +8,10 @@ impl Printer<'_> {
     pub(super) fn fields(&self, owner: &Declaration) -> String {
         let fields = list(owner.members.iter().map(|it| {
             let name = list((!owner.is_positional).then(|| format!("f{}: ", it.name)));
-            let attributes = attributes(it, owner.is_tagged, 'f') + conversion(it);
+            // An error is never part of a request, so it has no `#[ignorable]`.
+            let mut printed = it.clone();
+            printed.may_be_ignored &= !self.is_in_error(owner);
+            let attributes = attributes(&printed, owner.is_tagged, 'f') + conversion(it);
             format!("{attributes} {name}{},", self.of(owner, it))
         }));
         if owner.is_positional {
@@ -16,6 +19,15 @@ impl Printer<'_> {
         } else {
             format!("{{ {fields} }}")
         }
+    }
+
+    /// Returns whether these are the fields of a variant of an error.
+    fn is_in_error(&self, fields: &Declaration) -> bool {
+        let errors = self.service.used().filter(|it| it.kind == Kind::Error);
+        errors
+            .flat_map(|it| &it.members)
+            .filter_map(|it| self.declaration(it, Kind::Fields))
+            .any(|it| std::ptr::eq(it, fields))
     }
 
     /// Returns the declaration of a member's data, if it has this kind.
