@@ -83,11 +83,7 @@ impl Groups {
     /// Returns the rule that admits the members of all served groups, like [`Transport::members_only`].
     pub fn members_only(&self) -> impl Fn(&Caller<'_>) -> Result<()> + Clone + Send + Sync + use<> {
         let groups = self.clone();
-        move |caller| {
-            groups
-                .check_member(caller.peer())
-                .map_err(|it| with_remedy(&it))
-        }
+        move |caller| groups.check_member(caller.peer()).map_err(with_remedy)
     }
 
     /// Returns the [metrics](Transport::metrics) of all groups, with the additional label `cluster`.

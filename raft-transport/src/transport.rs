@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use blixard_rpc::{Result, Status, middleware::Caller, runner::Mode};
+use blixard_rpc::{Code, Result, Status, middleware::Caller, runner::Mode};
 use blixard_services::{node::Condition, raft::RaftServer};
 
 use crate::{
@@ -77,7 +77,7 @@ impl Transport {
             if shared.knows(caller.peer()) {
                 return Ok(());
             }
-            Err(with_remedy(&shared.refuse_stranger(caller.peer())))
+            Err(with_remedy(shared.refuse_stranger(caller.peer())))
         }
     }
 
@@ -267,8 +267,11 @@ impl fmt::Debug for Transport {
     }
 }
 
-/// Completes a refusal of `members_only`.
-pub(crate) fn with_remedy(refusal: &Status) -> Status {
+/// Completes the refusal of a caller that has proven its key, but is no member.
+pub(crate) fn with_remedy(refusal: Status) -> Status {
+    if refusal.code() != Code::PermissionDenied {
+        return refusal;
+    }
     let remedy =
         "to admit other clients, permit their keys before `members_only` in the rule of the server";
     Status::new(refusal.code(), format!("{}; {remedy}", refusal.message()))
