@@ -290,9 +290,7 @@ impl Edit {
                         })
                     })
                 };
-                let has_required =
-                    requires_value(new, before.as_ref()) || requires_value(new, after.as_ref());
-                new.is_retyped |= !is_like_empty(&before) || !is_like_empty(&after) || has_required;
+                new.is_retyped |= !is_like_empty(&before) || !is_like_empty(&after);
                 new.declarations[index].members[at].data = after;
             }
             Self::GainData => {
