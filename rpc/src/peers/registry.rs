@@ -186,7 +186,7 @@ impl ConnectedPeers {
     /// # Errors
     /// Returns `FAILED_PRECONDITION` if the file cannot be read or written, or has a line that names no peer.
     pub fn store_revocations(&self, path: impl Into<std::path::PathBuf>) -> Result<()> {
-        self.store_in(StateFile::at(path.into()))
+        self.revocations.store_in(StateFile::at(path.into()), Err)
     }
 
     /// Reports the revocations that no file keeps from now on.
@@ -202,8 +202,14 @@ impl ConnectedPeers {
         self.revocations.is_stored()
     }
 
+    /// Keeps the revocations in a file that the server has chosen. The server also starts if it cannot write that file, because the
+    /// revocations that it has by then come from the program or from another file, and return with each start.
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn store_in(&self, file: StateFile) -> Result<()> {
-        self.revocations.store_in(file)
+        self.revocations.store_in(file, |failure| {
+            warn(failure.message());
+            Ok(())
+        })
     }
 
     fn end(&self, is_meant: impl Fn(&Peer) -> bool, reason: &Status) -> usize {
@@ -431,5 +437,20 @@ impl State {
             // Fails if nobody listens.
             let _ = events.send(event);
         }
+    }
+}
+
+#[cfg(all(test, feature = "grpc"))]
+mod tests {
+    use super::{ConnectedPeers, Peer, StateFile};
+
+    #[test]
+    fn only_a_file_that_the_author_names_must_be_writable() {
+        let below_a_file = std::env::current_exe().unwrap().join("revoked");
+        let (peers, stolen) = (ConnectedPeers::new(), Peer::Key([7; 32]));
+        peers.revoke(&stolen, "stolen");
+        peers.store_revocations(&below_a_file).unwrap_err();
+        peers.store_in(StateFile::at(below_a_file)).unwrap();
+        assert!(peers.reinstate(&stolen));
     }
 }

@@ -95,8 +95,12 @@ impl Revocations {
         !lock(&self.files).is_empty()
     }
 
-    /// Adds the revocations of `file`. Afterwards, each file has all revocations.
-    pub(super) fn store_in(&self, file: StateFile) -> Result<()> {
+    /// Adds the revocations of `file`. Afterwards, each file has all revocations, or `on_unwritten` has received the reason.
+    pub(super) fn store_in(
+        &self,
+        file: StateFile,
+        on_unwritten: impl Fn(Status) -> Result<()>,
+    ) -> Result<()> {
         let mut files = lock(&self.files);
         if files.contains(&file) {
             return Ok(());
@@ -114,7 +118,9 @@ impl Revocations {
         self.on_revoked.notify_waiters();
         let others = files.iter().filter(|_| before < after);
         for outdated in others.chain((in_file < after).then_some(&file)) {
-            self.write(outdated).map_err(failed)?;
+            self.write(outdated)
+                .map_err(failed)
+                .or_else(&on_unwritten)?;
         }
         files.push(file);
         Ok(())
