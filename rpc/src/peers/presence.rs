@@ -36,17 +36,6 @@ pub(crate) struct Rights {
     pub(crate) rule: Option<Rule>,
 }
 
-impl Rights {
-    /// Returns whether the only protection is a rule that refuses nothing to this new caller.
-    #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(crate) fn are_open_to(&self, stranger: Peer, has_other_paths: bool) -> bool {
-        let rule = self.rule.as_ref().filter(|_| self.roles.is_none());
-        rule.is_some_and(|it| {
-            it.permits_everything(&Session::without_values(stranger), has_other_paths)
-        })
-    }
-}
-
 /// Returns the current standing of a peer, on a server that distinguishes its callers.
 type Roles = Arc<dyn Fn(&Peer) -> Option<Standing> + Send + Sync>;
 

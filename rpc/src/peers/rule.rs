@@ -70,26 +70,30 @@ impl Rule {
 
     /// Returns whether the rule at once permits everything to a new caller. A rule that has to wait counts as one that refuses.
     ///
-    /// A rule that refuses only unknown paths protects nothing, unless the server `has_other_paths` than those of its methods.
+    /// A rule that refuses only unknown paths protects nothing. It is therefore asked about its methods and the `other_paths` that the
+    /// server answers, and about `JOIN_PATH` only if there are none.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
-    pub(super) fn permits_everything(
+    pub(crate) fn permits_everything(
         &self,
-        stranger: &Arc<Arrival>,
-        has_other_paths: bool,
+        stranger: Peer,
+        other_paths: impl Iterator<Item = Arc<str>>,
     ) -> bool {
         use futures_util::FutureExt as _;
 
+        let stranger = super::Session::without_values(stranger);
         let own = self.methods.iter().map(|method| Method::Known(method));
-        let other =
-            (has_other_paths || self.methods.is_empty()).then(|| Method::Path(JOIN_PATH.into()));
-        own.chain(other).all(|method| {
+        let mut served = Vec::from_iter(own.chain(other_paths.map(Method::Path)));
+        if served.is_empty() {
+            served.push(Method::Path(JOIN_PATH.into()));
+        }
+        served.into_iter().all(|method| {
             let authorizers = self.authorizers.clone();
             let question = Proof {
                 authorizers,
                 method,
             };
             // The budget of the task must not make a rule wait.
-            let answer = tokio::task::coop::unconstrained(question.check(stranger));
+            let answer = tokio::task::coop::unconstrained(question.check(&stranger));
             matches!(answer.now_or_never(), Some(Ok(())))
         })
     }

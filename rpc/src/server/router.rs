@@ -81,6 +81,14 @@ pub struct Router {
 
 type Knows = Arc<dyn Fn(&Peer) -> bool + Send + Sync>;
 
+/// Returns whether a service only describes or checks its server. The permission to use it does not make a caller a peer, and
+/// its refusal protects no other service.
+fn is_tool(service: &str) -> bool {
+    ["grpc.", "blixard.inspect."]
+        .iter()
+        .any(|prefix| service.starts_with(prefix))
+}
+
 impl Router {
     /// Creates a router without services.
     #[must_use]
@@ -264,12 +272,17 @@ impl Router {
     /// Checks that the rule refuses something to a stranger. A rule that only logs or counts would otherwise open a closed server.
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn check_rule(&self, stranger: Peer) -> Result<()> {
-        let has_other_paths = self.has_fallback() || self.undescribed().next().is_some();
+        // The methods of these services are unknown, so one path stands for each service.
+        let other_paths = self
+            .undescribed()
+            .filter(|name| !is_tool(name))
+            .chain(self.has_fallback().then_some("unknown.v1.Forwarded"))
+            .map(|name| format!("/{name}/Unknown").into());
+        let Rights { roles, rule } = self.rights(&stranger);
         if self.allows_everyone
             || self.admit.is_some()
-            || !self
-                .rights(&stranger)
-                .are_open_to(stranger, has_other_paths)
+            || roles.is_some()
+            || !rule.is_some_and(|it| it.permits_everything(stranger, other_paths))
         {
             return Ok(());
         }
@@ -375,21 +388,13 @@ impl Router {
                     lowest(layers.iter().map(|layer| layer.standing_erased(peer)))
                 }) as _
             }),
-            rule: self.authorizers.clone().map(|authorizers| {
-                // The permission to use a tool does not make a caller a peer.
-                let is_own = |service: &&ServiceDescriptor| {
-                    !["grpc.", "blixard.inspect."]
-                        .iter()
-                        .any(|tool| service.name.starts_with(tool))
-                };
-                Rule {
-                    authorizers,
-                    methods: self
-                        .services()
-                        .filter(is_own)
-                        .flat_map(|service| service.methods)
-                        .collect(),
-                }
+            rule: self.authorizers.clone().map(|authorizers| Rule {
+                authorizers,
+                methods: self
+                    .services()
+                    .filter(|service| !is_tool(service.name))
+                    .flat_map(|service| service.methods)
+                    .collect(),
             }),
         }
     }

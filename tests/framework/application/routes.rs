@@ -210,6 +210,24 @@ async fn routes_need_an_address_that_is_safe() {
 }
 
 #[tokio::test]
+async fn a_rule_that_protects_only_the_routes_does_not_open_the_methods() {
+    let rule = |caller: &Caller<'_>| match caller.path() {
+        WEB_ROUTES => Err(Status::permission_denied("no valid cookie")),
+        _ => Ok(()),
+    };
+    let exposed = || {
+        let server = serve(router().layer(Authorize::new(rule)));
+        server.grpc("0.0.0.0:0").plaintext().routes(pages())
+    };
+    let refusal = exposed().spawn().await.unwrap_err();
+    assert!(refusal.message().contains("to a stranger"), "{refusal}");
+
+    let server = exposed().allow_everyone().spawn().await.unwrap();
+    let address = ([127, 0, 0, 1], server.grpc_addr().unwrap().port()).into();
+    assert_eq!(client::get(address, "/").await.0, 403);
+}
+
+#[tokio::test]
 async fn routes_stay_when_the_services_move_to_iroh() {
     let server = serve(router())
         .bind("127.0.0.1:0")

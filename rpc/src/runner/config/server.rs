@@ -170,7 +170,7 @@ impl ServerConfig {
             .listen
             .filter(|_| self.mode.serves(Transport::Grpc))
         {
-            let checked = (plan.grpc.server)(plan.router).check_exposure(address);
+            let checked = (plan.grpc.server)(plan.router).check_exposure(address, true);
             checked.map_err(|status| ConfigError::new("grpc.listen", status.message()))?;
         }
         Ok(())

@@ -1,13 +1,6 @@
 //! The gRPC part of a server: a TCP address, local sockets and byte streams, which share one [`GrpcServer`].
 
-use std::{
-    ffi::OsString,
-    io,
-    net::SocketAddr,
-    path::{PathBuf, absolute},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 
@@ -19,8 +12,8 @@ use crate::{
     server::Router,
     status::{Result, Status},
     transport::grpc::{
-        ByteStream, GrpcHandle, GrpcServer, Listener, LocalListener, SingleConnection, bind,
-        path_of, socket_path, take_stdio,
+        ByteStream, GrpcHandle, GrpcServer, Listener, LocalListener, Place, SingleConnection, bind,
+        socket_path, take_stdio,
     },
 };
 
@@ -156,7 +149,7 @@ pub(super) struct BoundGrpc {
 impl BoundGrpc {
     pub(super) fn existing(listener: impl Listener, server: NewServer) -> Self {
         Self {
-            port: Some(TcpPort::new(listener)),
+            port: Some(TcpPort::new(Place::of(&listener), listener)),
             sockets: Vec::new(),
             streams: Vec::new(),
             server,
@@ -174,16 +167,15 @@ impl BoundGrpc {
                 "local sockets and byte streams have no TLS; remove it, or add a TCP address with `.grpc(..)`",
             ));
         }
-        let address = self.port.as_ref().and_then(|port| port.address);
-        if let Some(address) = address {
-            server.prepare(address)?;
-        }
-        let mut places = Vec::from_iter(self.port.as_ref().and_then(|port| port.place.clone()));
-        let paths = self.sockets.iter().flat_map(|it| absolute(it.path()));
-        places.extend(paths.map(OsString::from));
-        server.listens_at(&places)?;
+        let port = self.port.as_ref().map(|port| &port.place);
+        let sockets = Vec::from_iter(
+            self.sockets
+                .iter()
+                .map(|it| Place::of_local_socket(it.path())),
+        );
+        server.prepare(&Vec::from_iter(port.into_iter().chain(&sockets)))?;
         let served = ServedGrpc {
-            address,
+            address: port.and_then(|place| place.address),
             has_tls: server.has_tls(),
             local_target: self
                 .sockets
@@ -192,7 +184,7 @@ impl BoundGrpc {
         };
         Ok(move || {
             let mut handle = match self.port {
-                Some(port) => (port.spawn)(server),
+                Some(port) => (port.start)(server),
                 None => server.without_listener(),
             };
             for socket in self.sockets {
@@ -220,31 +212,25 @@ pub(crate) struct ServedGrpc {
 
 /// A listener of any type.
 struct TcpPort {
-    address: Option<SocketAddr>,
-    /// The address or path, if the server has it again after a restart.
-    place: Option<OsString>,
-    spawn: Box<dyn FnOnce(GrpcServer) -> GrpcHandle + Send>,
+    place: Place,
+    start: Box<dyn FnOnce(GrpcServer) -> GrpcHandle + Send>,
 }
 
 impl TcpPort {
-    fn new(listener: impl Listener) -> Self {
+    fn new(place: Place, listener: impl Listener) -> Self {
         Self {
-            address: listener.local_addr(),
-            place: path_of(&listener).map(OsString::from),
-            spawn: Box::new(|server| server.spawn(listener)),
+            place,
+            start: Box::new(|server| server.start(listener)),
         }
     }
 
     async fn open(address: SocketAddr) -> io::Result<Self> {
         #[cfg(feature = "testing")]
         if let Some(process) = Process::current() {
-            return process
-                .listen(Protocol::Tcp, address.port(), [0; 32])
-                .map(Self::new);
+            let listener = process.listen(Protocol::Tcp, address.port(), [0; 32])?;
+            return Ok(Self::new(Place::of(&listener), listener));
         }
-        Ok(Self {
-            place: (address.port() != 0).then(|| address.to_string().into()),
-            ..Self::new(bind(address).await?)
-        })
+        let (listener, place) = bind(address).await?;
+        Ok(Self::new(place, listener))
     }
 }

@@ -92,7 +92,7 @@ pub use self::{
 };
 pub(crate) use self::{
     local::{LocalListener, LocalTarget, SingleConnection, socket_path, take_stdio},
-    server::{bind, path_of},
+    server::{Place, bind},
     socket::{ByteStream, byte_stream},
 };
 #[cfg(feature = "grpc-connect")]

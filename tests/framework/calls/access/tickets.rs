@@ -7,11 +7,14 @@ use blixard_harness::{
     net::{endpoint, soon},
 };
 use blixard_rpc::{
-    Channel, Code, Status, connect,
+    Channel, Code, Peer, Status, connect,
     middleware::{Allow, Authorize, Caller},
     serve,
     setup::replace_ticket,
-    transport::iroh::{ALPN, IrohConnector, IrohPeer, IrohServer, SecretKey},
+    transport::{
+        grpc::{GrpcServer, Listener},
+        iroh::{ALPN, IrohConnector, IrohPeer, IrohServer, SecretKey},
+    },
 };
 
 use super::{Safe, Vault, VaultClient, on_loopback, outcome, public_part};
@@ -199,7 +202,7 @@ async fn the_first_call_may_be_large() {
 async fn the_stranger_of_a_grpc_server_has_an_address() {
     for (permits_addresses, starts) in [(true, false), (false, true)] {
         let rule = move |caller: &Caller<'_>| {
-            if matches!(caller.peer(), blixard_rpc::Peer::Address(_)) == permits_addresses {
+            if matches!(caller.peer(), Peer::Address(_)) == permits_addresses {
                 return Ok(());
             }
             Err(Status::permission_denied("unknown"))
@@ -208,6 +211,31 @@ async fn the_stranger_of_a_grpc_server_has_an_address() {
         let server = serve(router).grpc("0.0.0.0:0").plaintext().spawn().await;
         assert_eq!(server.is_ok(), starts, "{server:?}");
     }
+}
+
+#[tokio::test]
+#[should_panic(expected = "to a stranger")]
+async fn the_stranger_of_a_custom_listener_may_have_no_address() {
+    struct Anonymous;
+
+    impl Listener for Anonymous {
+        type Io = tokio::io::DuplexStream;
+
+        async fn accept(&mut self) -> std::io::Result<(Self::Io, Peer)> {
+            std::future::pending().await
+        }
+
+        fn local_addr(&self) -> Option<std::net::SocketAddr> {
+            Some(([0, 0, 0, 0], 50051).into())
+        }
+    }
+
+    let rule = |caller: &Caller<'_>| match caller.peer() {
+        Peer::Address(_) => Err(Status::permission_denied("unknown")),
+        _ => Ok(()),
+    };
+    let router = Safe::default().router().layer(Authorize::new(rule));
+    let _server = GrpcServer::new(router).plaintext().spawn(Anonymous);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use blixard_harness::net::soon;
 use blixard_rpc::{
     Channel, Memory, Router, connect,
-    middleware::{Next, from_fn},
+    middleware::{Authorize, Caller, Next, from_fn},
     reflection::ReflectionClient,
     transport::grpc::{GrpcServer, ServerTls},
 };
@@ -223,6 +223,34 @@ async fn a_service_sees_the_user_of_a_layer() {
     for target in [server.ticket(), server.grpc_url().unwrap()] {
         let mut client = KvClient::new(connect(target).await.unwrap().into_tonic());
         assert_eq!(client.get(key("")).await.unwrap().get_ref().cents, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_permits_each_service_to_strangers_does_not_open_the_server() {
+    let services = Router::from(super::compression::EchoServer::new(()))
+        .add_tonic(store())
+        .add_tonic(tonic_health::server::health_reporter().1);
+    let forwarding = services.clone().fallback(Router::new());
+    for (router, open, starts) in [
+        (&services, &["/echo.v1.", "/shop.v1."][..], false),
+        (&services, &["/echo.v1."], true),
+        (&services, &["/shop.v1."], true),
+        (&forwarding, &["/echo.v1.", "/shop.v1."], true),
+        (&forwarding, &["/"], false),
+    ] {
+        let rule = move |caller: &Caller<'_>| {
+            let path = caller.path();
+            if open.iter().any(|it| path.starts_with(it)) && !path.starts_with("/blixard.") {
+                return Ok(());
+            }
+            Err(blixard_rpc::Status::permission_denied("unknown"))
+        };
+        let server = on_both(router.clone().layer(Authorize::new(rule)));
+        match server.spawn().await {
+            Ok(_) => assert!(starts, "{open:?}"),
+            Err(it) => assert!(!starts && it.message().contains("to a stranger"), "{it}"),
+        }
     }
 }
 

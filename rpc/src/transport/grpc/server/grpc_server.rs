@@ -1,7 +1,6 @@
 //! [`GrpcServer`]: accepts connections and serves a [`Router`] on them. The modules `handshake` and `http2` handle each connection.
 
 use std::{
-    ffi::OsStr,
     fmt::Display,
     future::pending,
     io,
@@ -12,7 +11,7 @@ use std::{
 };
 
 use tokio::{
-    net::{ToSocketAddrs, lookup_host},
+    net::ToSocketAddrs,
     sync::oneshot,
     task::JoinHandle,
     time::{Instant, sleep, timeout},
@@ -23,7 +22,7 @@ use super::web::Origins;
 use super::{
     call::MessageOptions,
     handshake::{Security, accept},
-    listener::{self, Listener},
+    listener::{self, Listener, Place},
     mounted::MountedServer,
     shutdown::MaxAge,
     state::ServerState,
@@ -159,17 +158,18 @@ impl GrpcServer {
         self
     }
 
-    /// Prepares the server for listening on `address`. Its revocations last as long as the key of its certificate or the path of that key, unless they have a file.
-    pub(crate) fn prepare(&self, address: SocketAddr) -> Result<()> {
-        self.check_exposure(address)?;
+    /// Checks what the places expose, and finds the file of the revocations, unless they have one: by the key of the certificate or
+    /// the path of that key, or else by the places at which clients find the server again after a restart.
+    pub(crate) fn prepare(&self, places: &[&Place]) -> Result<()> {
+        for place in places {
+            if let Some(address) = place.address {
+                self.check_exposure(address, place.reports_addresses)?;
+            }
+        }
         #[cfg(feature = "grpc-tls")]
         self.store_revocations(self.tls.iter().flat_map(ServerTls::key_names))?;
-        Ok(())
-    }
-
-    /// Stores the revocations under the addresses and paths at which clients find the server again after a restart, unless they have a file.
-    pub(crate) fn listens_at(&self, places: &[impl AsRef<OsStr>]) -> Result<()> {
-        self.store_revocations(places.iter().map(StateFile::name_of))
+        let lasting = places.iter().filter_map(|it| it.lasting_name.as_ref());
+        self.store_revocations(lasting.map(StateFile::name_of))
     }
 
     /// A file that exists applies in any case, so that its revocations stay when the server gets a key.
@@ -185,13 +185,20 @@ impl GrpcServer {
     }
 
     /// Checks that the author has asked for everything that listening on `address` exposes.
-    pub(crate) fn check_exposure(&self, address: SocketAddr) -> Result<()> {
+    pub(crate) fn check_exposure(
+        &self,
+        address: SocketAddr,
+        reports_addresses: bool,
+    ) -> Result<()> {
         if address.ip().to_canonical().is_loopback() {
             return Ok(());
         }
         let checks_certificates = self.checks_certificates();
         if !checks_certificates {
             self.router.check_rule(UNKNOWN_HOST)?;
+            if !reports_addresses {
+                self.router.check_rule(Peer::Unknown)?;
+            }
         }
         let mut missing = Vec::new();
         if !self.has_tls() && !self.allows_plaintext {
@@ -340,14 +347,9 @@ impl GrpcServer {
     /// Returns an error if the address cannot be bound. Beyond loopback, the server also needs TLS or [`plaintext`](Self::plaintext), and a
     /// rule or [`Router::allow_everyone`].
     pub async fn bind(self, address: impl ToSocketAddrs) -> io::Result<GrpcHandle> {
-        let named = Vec::from_iter(lookup_host(address).await?);
-        let listener = listener::bind(&named[..]).await?;
-        let address = listener.local_addr()?;
-        self.prepare(address)?;
-        if named.contains(&address) {
-            self.listens_at(&[address.to_string()])?;
-        }
-        Ok(self.spawn(listener))
+        let (listener, place) = listener::bind(address).await?;
+        self.prepare(&[&place])?;
+        Ok(self.start(listener))
     }
 
     /// Serves the connections of a listener until [`GrpcHandle::shutdown`]. Prefer [`serve`](crate::serve), unless the program opens its
@@ -362,20 +364,21 @@ impl GrpcServer {
     #[must_use]
     #[track_caller]
     pub fn spawn(self, listener: impl Listener) -> GrpcHandle {
+        if let Err(refusal) = self.prepare(&[&Place::of(&listener)]) {
+            panic!("{}", refusal.message());
+        }
+        self.start(listener)
+    }
+
+    /// Serves a listener for which the server was [prepared](Self::prepare).
+    pub(crate) fn start(self, listener: impl Listener) -> GrpcHandle {
         #[cfg(unix)]
         if listener::is_open_to_all_users(&listener)
             && !self.checks_certificates()
             && (!self.router.names_its_callers() || self.router.check_rule(UNKNOWN_USER).is_err())
         {
             let router = self.router.layer(Authorize::new(listener::only_the_owner));
-            return Self { router, ..self }.spawn(listener);
-        }
-        let prepared = match listener.local_addr() {
-            Some(address) => self.prepare(address),
-            None => self.listens_at(listener::path_of(&listener).as_slice()),
-        };
-        if let Err(refusal) = prepared {
-            panic!("{}", refusal.message());
+            return Self { router, ..self }.start(listener);
         }
         let security = Security {
             #[cfg(all(feature = "grpc-tls", not(feature = "grpc-web")))]

@@ -1,6 +1,13 @@
 //! [`Listener`]: source of the connections of a server.
 
-use std::{any::Any, future::Future, io, net::SocketAddr, path::PathBuf};
+use std::{
+    any::Any,
+    ffi::OsString,
+    future::Future,
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 #[cfg(target_os = "linux")]
 use socket2::{SockFilter, SockRef};
@@ -21,15 +28,49 @@ use crate::{platform::simulated::Listening, transport::grpc::tcp::SimulatedTcp};
 /// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
 pub(crate) const BACKLOG: u32 = 4096;
 
+/// What a server must know about one of its listeners before it starts.
+#[derive(Default)]
+pub(crate) struct Place {
+    pub(crate) address: Option<SocketAddr>,
+    /// The address or path, if the server has it again after a restart.
+    pub(super) lasting_name: Option<OsString>,
+    /// Whether each caller is known to arrive as a [`Peer::Address`].
+    pub(super) reports_addresses: bool,
+}
+
+impl Place {
+    /// Describes a listener that other code has opened, perhaps on a random port.
+    pub(crate) fn of(listener: &impl Listener) -> Self {
+        Self {
+            address: listener.local_addr(),
+            lasting_name: path_of(listener).map(OsString::from),
+            reports_addresses: (listener as &dyn Any).is::<TcpListener>(),
+        }
+    }
+
+    pub(crate) fn of_local_socket(path: &Path) -> Self {
+        Self {
+            lasting_name: std::path::absolute(path).ok().map(OsString::from),
+            ..Self::default()
+        }
+    }
+}
+
 /// Binds the first address that is available, with a larger [`BACKLOG`] than tokio's default of 1024.
 ///
 /// # Errors
 /// Returns the last error if none of the addresses can be bound.
-pub(crate) async fn bind(addresses: impl ToSocketAddrs) -> io::Result<TcpListener> {
+pub(crate) async fn bind(addresses: impl ToSocketAddrs) -> io::Result<(TcpListener, Place)> {
     let mut failed = None;
     for address in lookup_host(addresses).await? {
         match bind_one(address) {
-            Ok(listener) => return Ok(listener),
+            Ok(listener) => {
+                let place = Place {
+                    lasting_name: (address.port() != 0).then(|| address.to_string().into()),
+                    ..Place::of(&listener)
+                };
+                return Ok((listener, place));
+            }
             Err(error) => failed = Some(io::Error::new(error.kind(), not_bound(address, &error))),
         }
     }
@@ -184,13 +225,13 @@ pub(super) fn is_open_to_all_users(listener: &dyn Any) -> bool {
 
 /// Returns the absolute path of a Unix socket that has a file.
 #[cfg(unix)]
-pub(crate) fn path_of(listener: &dyn Any) -> Option<PathBuf> {
+fn path_of(listener: &dyn Any) -> Option<PathBuf> {
     let socket = listener.downcast_ref::<tokio::net::UnixListener>()?;
     std::path::absolute(socket.local_addr().ok()?.as_pathname()?).ok()
 }
 
 #[cfg(not(unix))]
-pub(crate) const fn path_of(_: &dyn Any) -> Option<PathBuf> {
+const fn path_of(_: &dyn Any) -> Option<PathBuf> {
     None
 }
 

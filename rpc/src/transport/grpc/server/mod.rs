@@ -36,7 +36,7 @@ mod woken;
 
 #[cfg(unix)]
 pub(super) use self::listener::BACKLOG;
-pub(crate) use self::listener::{bind, path_of};
+pub(crate) use self::listener::{Place, bind};
 #[cfg(feature = "grpc-connect")]
 pub(crate) use self::route_service::Routes;
 pub(super) use self::tonic_service::{TonicService, answer_by_tonic};
