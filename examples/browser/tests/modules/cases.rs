@@ -6,7 +6,6 @@ use blixard_rpc::{
     CallOptions, Code, ConnectClient as _, NetworkConfig, Streaming,
     codec::Codec,
     connect,
-    
     observe::TraceContext,
     serve,
     testing::conformance::{self, Connected, Queued},
