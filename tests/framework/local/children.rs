@@ -49,7 +49,9 @@ async fn a_closed_channel_leaves_no_zombie() {
 #[tokio::test]
 async fn even_a_child_that_hangs_ends_with_its_killed_parent() {
     let (mut command, log) = logged(&["parent"]);
-    drop((start(&mut command), command));
+    let (parent, first_item) = start(&mut command);
+    assert!(first_item.starts_with("Some(Ok("), "{first_item}");
+    drop((parent, command));
     let log = log.await;
     assert!(log.starts_with("saved\nwarning: exiting"), "{log}");
     assert_eq!(log.lines().count(), 2, "{log}");

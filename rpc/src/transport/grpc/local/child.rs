@@ -19,6 +19,27 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::{call::GRACE, platform::lock};
 
+#[cfg(not(windows))]
+type ToChild = ChildStdin;
+#[cfg(not(windows))]
+type FromChild = ChildStdout;
+#[cfg(windows)]
+type ToChild = super::output::Output;
+#[cfg(windows)]
+type FromChild = Box<dyn AsyncRead + Send + Unpin>;
+
+/// On Windows, tokio uses the pipes on its threads for blocking work. Each child would keep one of them for its reads, and no
+/// request could be written while all are busy.
+#[cfg(windows)]
+fn on_own_threads(input: ChildStdin, output: ChildStdout) -> io::Result<(ToChild, FromChild)> {
+    let input = ToChild::start(input.into_owned_handle()?.into(), None, || false)?;
+    let output = super::input::Input::forwarded(output.into_owned_handle()?.into());
+    thread::Builder::new()
+        .name("rpc-child-output".into())
+        .spawn(output.until_end)?;
+    Ok((input, output.reader))
+}
+
 /// The state of the latest child of a channel that has begun to serve.
 #[derive(Clone, Default)]
 pub(super) enum Fate {
@@ -37,8 +58,8 @@ pub(super) enum Fate {
 /// The child stays in the process group of its parent, so that `ssh` can ask for a password, and Ctrl-C reaches both. The child
 /// ignores that signal while it serves.
 pub(super) struct ChildPipes {
-    input: Option<ChildStdin>,
-    output: ChildStdout,
+    input: Option<ToChild>,
+    output: FromChild,
     /// `None` only while the value is being dropped.
     child: Option<Child>,
     /// Whether the output has begun like a frame of HTTP/2. Only a server is known to exit at the end of its input.
@@ -68,9 +89,13 @@ impl ChildPipes {
                 format!("cannot start {:?}: {error}", command.as_std().get_program()),
             )
         })?;
+        let pipes = child.stdin.take().zip(child.stdout.take());
+        let (input, output) = pipes.ok_or(ErrorKind::BrokenPipe)?;
+        #[cfg(windows)]
+        let (input, output) = on_own_threads(input, output)?;
         Ok(Self {
-            input: child.stdin.take(),
-            output: child.stdout.take().ok_or(ErrorKind::BrokenPipe)?,
+            input: Some(input),
+            output,
             child: Some(child),
             is_server: None,
             ending: None,
@@ -83,7 +108,7 @@ impl ChildPipes {
     fn with_input<T>(
         &mut self,
         if_closed: T,
-        poll: impl FnOnce(Pin<&mut ChildStdin>) -> Poll<io::Result<T>>,
+        poll: impl FnOnce(Pin<&mut ToChild>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         match self.input.as_mut().map(|it| poll(Pin::new(it))) {
             None | Some(Poll::Ready(Err(_))) => Poll::Ready(Ok(if_closed)),

@@ -1,4 +1,6 @@
 //! [`Input`]: the standard input of a child, and what its threads must know of it while the runtime is blocked.
+//!
+//! On Windows, a parent reads the output of its child in the same way.
 
 use std::{
     fs::File,

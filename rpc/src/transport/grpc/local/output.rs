@@ -2,6 +2,8 @@
 //!
 //! The threads of `tokio::fs` can all be busy with blocking work, and a handler can block the whole runtime. Neither must make the
 //! parent take the child for dead. While input waits for the runtime, the thread therefore sends frames that receivers ignore.
+//!
+//! On Windows, a parent writes the input of its child in the same way, without such frames.
 
 use std::{
     fs::File,
