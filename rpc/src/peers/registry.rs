@@ -442,7 +442,8 @@ impl State {
 
 #[cfg(all(test, feature = "grpc"))]
 mod tests {
-    use super::{ConnectedPeers, Peer, StateFile};
+    use super::ConnectedPeers;
+    use crate::{call::Peer, platform::StateFile};
 
     #[test]
     fn only_a_file_that_the_author_names_must_be_writable() {

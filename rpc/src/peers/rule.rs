@@ -75,12 +75,11 @@ impl Rule {
     #[cfg(any(feature = "iroh", feature = "grpc"))]
     pub(crate) fn permits_everything(
         &self,
-        stranger: Peer,
+        stranger: &Arc<Arrival>,
         other_paths: impl Iterator<Item = Arc<str>>,
     ) -> bool {
         use futures_util::FutureExt as _;
 
-        let stranger = super::Session::without_values(stranger);
         let own = self.methods.iter().map(|method| Method::Known(method));
         let mut served = Vec::from_iter(own.chain(other_paths.map(Method::Path)));
         if served.is_empty() {
@@ -93,7 +92,7 @@ impl Rule {
                 method,
             };
             // The budget of the task must not make a rule wait.
-            let answer = tokio::task::coop::unconstrained(question.check(&stranger));
+            let answer = tokio::task::coop::unconstrained(question.check(stranger));
             matches!(answer.now_or_never(), Some(Ok(())))
         })
     }

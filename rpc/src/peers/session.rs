@@ -186,7 +186,7 @@ impl Session {
     }
 
     /// Returns the facts of a connection that has not logged in.
-    pub(super) fn without_values(peer: Peer) -> Arc<Arrival> {
+    pub(crate) fn without_values(peer: Peer) -> Arc<Arrival> {
         Self::new(peer, 0, None, None).arrival(Arrival::default())
     }
 

@@ -279,10 +279,11 @@ impl Router {
             .chain(self.has_fallback().then_some("unknown.v1.Forwarded"))
             .map(|name| format!("/{name}/Unknown").into());
         let Rights { roles, rule } = self.rights(&stranger);
+        let stranger = Session::without_values(stranger);
         if self.allows_everyone
             || self.admit.is_some()
             || roles.is_some()
-            || !rule.is_some_and(|it| it.permits_everything(stranger, other_paths))
+            || !rule.is_some_and(|it| it.permits_everything(&stranger, other_paths))
         {
             return Ok(());
         }
