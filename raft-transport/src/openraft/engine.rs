@@ -26,7 +26,7 @@ use crate::{
 
 use super::{
     codec::{decode, encode},
-    conversions::{HeartbeatResponse, authorize_transfer, from_append, from_heartbeat, member_ids},
+    conversions::{authorize_transfer, from_append, from_heartbeat, member_ids},
     folder::{Electorate, Folder},
     format::{Decode, Encode},
     framed::{Unreadable, read_entries, read_snapshot},
@@ -348,26 +348,14 @@ where
             tracing::error!(from, error = %OneLine(&error), "a member has sent a damaged snapshot: check its disk");
             Status::data_loss(format!("the snapshot is damaged: {error}"))
         })?;
-        let barrier = AppendEntriesRequest::<C> {
-            vote: vote.clone(),
-            prev_log_id: meta.last_log_id.clone(),
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        let raft = self.raft()?;
-        let answer = raft
+        // The engine answers only when the entries are on this disk, also if it needs no snapshot for them.
+        let answer = self
+            .raft()?
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         // The file must exist until the installation has finished.
         drop(received);
-        let mut answer = answer.map_err(stopped)?;
-        // The engine answers at once if it knows the entries of the snapshot to be committed, even
-        // if they are not on this disk yet. It answers an append request only after they are.
-        let flushed = raft.append_entries(barrier).await.map_err(stopped)?;
-        if let HeartbeatResponse::HigherVote(vote) = from_heartbeat(flushed) {
-            answer.vote = vote;
-        }
-        self.seal(answer, self.readers()?.notes())
+        self.seal(answer.map_err(stopped)?, self.readers()?.notes())
     }
 
     async fn check(&self, from: MemberId, question: RaftMessage) -> Result<RaftMessage> {
