@@ -1,6 +1,9 @@
 //! A running node renews its certificate, and uses it for new connections.
 
-use std::{env, fs, process, time::Duration};
+use std::{
+    env, fs, process,
+    time::{Duration, Instant},
+};
 
 use blixard_node::{
     admin::init::init,
@@ -9,6 +12,8 @@ use blixard_node::{
     node::Node,
 };
 use blixard_rpc::transport::grpc::{ClientTls, GrpcConnector, GrpcPeer};
+
+use crate::PATIENCE;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_uses_a_renewed_certificate_without_a_restart() {
@@ -33,15 +38,21 @@ async fn a_node_uses_a_renewed_certificate_without_a_restart() {
         GrpcConnector::new().tls(tls).dial(&peer).await
     };
     let open = dial().await.unwrap();
+    // With the key of the authority, the node could renew the certificate before a client has seen it expire.
+    let (signing_key, hidden) = (folder.join("authority.key"), folder.join("hidden"));
+    fs::rename(&signing_key, &hidden).unwrap();
     expired();
     // The validity ends with the current second.
+    let begun = Instant::now();
     let status = loop {
         if let Err(status) = dial().await {
             break status;
         }
+        assert!(begun.elapsed() < PATIENCE, "the certificate stays valid");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert!(status.message().contains("expired"), "{status}");
+    fs::rename(hidden, signing_key).unwrap();
     let file = folder.join("1/certificate.pem");
     certificates::renew(&file, &folder, Duration::from_secs(60 * 60)).unwrap();
     dial().await.unwrap();
