@@ -31,6 +31,9 @@ async fn a_node_without_its_data_is_not_believed() {
     site.says(&format!("{CREATE} db -n 3"), 3, "has lost its data")
         .await;
     reconnect();
+    // The others are degraded until they have connected to the node again.
+    site.until("blixard node status -n 1 && blixard node status -n 2")
+        .await;
     site.says("node status", 1, "leads, but the nodes [3]")
         .await;
     site.says(&format!("{CREATE} db"), 1, "node 3 has a machine")
