@@ -26,9 +26,13 @@ pub fn repeat(command: &mut Command) {
     let test = thread.name().expect("a test's thread has its name");
     command.args(["--exact", test, "--include-ignored", "--nocapture"]);
     let output = command.output().expect("the command runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    println!("{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(text.contains(" 1 passed;"), "{test} failed in its process");
+    let [text, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    print!("{text}");
+    assert!(
+        text.contains(" 1 passed;"),
+        "{test} failed in its process:\n{errors}"
+    );
+    println!("{errors}");
 }
 
 /// Returns the resident memory of this process, on Linux.
