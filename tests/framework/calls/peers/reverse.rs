@@ -9,6 +9,7 @@ use blixard_rpc::{
 };
 use blixard_services::auth::{Access, Peers, Policy, Role};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::*;
 
@@ -37,6 +38,30 @@ async fn handlers_of_both_sides_call_their_caller() {
         to_agent.close().await.unwrap();
         bounce(to_hub, 1, 1).await.unwrap();
     }
+}
+
+#[test]
+fn an_agent_answers_during_its_login_and_calls_back_only_after_it() {
+    const LOGIN: Duration = Duration::from_secs(2);
+    on_virtual_time(async |serve| {
+        let hub = serve("hub").spawn().await.unwrap();
+        let (mut events, began) = (hub.peers().events(), Instant::now());
+        let login = async |to| {
+            name(to).await?;
+            sleep(LOGIN).await;
+            Ok(())
+        };
+        let connecting = connect(hub.ticket()).offer(node("agent")).on_connect(login);
+        let calls = async {
+            let to_agent = connected(&mut events).await.channel();
+            assert_eq!(name(to_agent.clone()).await?, "agent");
+            assert!(began.elapsed() < LOGIN, "the agent has not answered");
+            bounce(to_agent, 1, 1).await?;
+            assert!(began.elapsed() >= LOGIN, "a call has overtaken the login");
+            Ok(())
+        };
+        let _: (Channel, ()) = tokio::try_join!(connecting.into_future(), calls).unwrap();
+    });
 }
 
 #[tokio::test]
