@@ -1,7 +1,7 @@
 //! A replicated key-value store on three processes, which lose their leader and change transports under load.
 //!
 //! Run it with `cargo run --release --example raft_cluster`. `-- bench` measures the performance, and `-- init
-//! FOLDER` creates a cluster for you to run. The source code is in the package `raft-cluster/`.
+//! FOLDER` creates a cluster for you to run. The source code is in the package `examples/raft-cluster/`.
 
 use std::{error::Error, process::ExitCode};
 

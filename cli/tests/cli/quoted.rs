@@ -47,7 +47,7 @@ fn visit(folder: &Path, found: &mut impl FnMut(&Path)) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy();
-        if name.starts_with('.') || ["target", "tests", "fuzz"].contains(&&*name) {
+        if name.starts_with('.') || ["target", "tests"].contains(&&*name) {
             continue;
         }
         if path.is_dir() {

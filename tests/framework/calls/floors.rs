@@ -48,7 +48,7 @@ fn services_have_no_circular_imports() {
 #[test]
 fn programs_have_no_circular_imports() {
     check_package("cli");
-    check_package("raft-cluster");
+    check_package("examples/raft-cluster");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{fs, panic, path::Path};
     missing_docs,
     reason = "the file is a separate crate beside the fuzz targets"
 )]
-#[path = "../../../../fuzz/src/lib.rs"]
+#[path = "../../../fuzz/src/lib.rs"]
 mod fuzz;
 
 #[test]
@@ -25,7 +25,7 @@ fn all_corpus_inputs_pass() {
         ("message_protobuf", fuzz::checks::message_protobuf),
         ("outline", fuzz::checks::outline),
     ];
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     for (target, check) in targets {
         let folder = fs::read_dir(root.join(target)).expect("each target has a corpus");
         let mut inputs = 0;
@@ -44,12 +44,12 @@ fn all_corpus_inputs_pass() {
 
 #[test]
 fn the_seeds_are_checked_in() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     for (target, name, bytes) in fuzz::seeds::all() {
         let checked_in = fs::read(root.join(target).join(&name)).unwrap_or_default();
         assert_eq!(
             checked_in, bytes,
-            "{target}/{name} is out of date: run `cargo run --example seeds` in fuzz/ to write it"
+            "{target}/{name} is out of date: run `cargo run --example seeds` in tests/fuzz/ to write it"
         );
     }
 }

@@ -8,34 +8,34 @@
 // The included files import `auth` and `vm` from that crate.
 extern crate self as blixard_services;
 
-#[path = "../../node/src/cluster/admission.rs"]
+#[path = "../../../node/src/cluster/admission.rs"]
 mod admission;
-#[path = "../../node/src/archive/format.rs"]
+#[path = "../../../node/src/archive/format.rs"]
 mod format;
-#[path = "../../node/src/layout.rs"]
+#[path = "../../../node/src/layout.rs"]
 mod layout;
-#[path = "../../raft-transport/src/openraft/disk/mark.rs"]
+#[path = "../../../raft-transport/src/openraft/disk/mark.rs"]
 mod mark;
-#[path = "../../node/src/archive/omissions.rs"]
+#[path = "../../../node/src/archive/omissions.rs"]
 mod omissions;
-#[path = "../../raft-transport/src/openraft/disk/origin.rs"]
+#[path = "../../../raft-transport/src/openraft/disk/origin.rs"]
 mod origin;
-#[path = "../../services/src/private_files.rs"]
+#[path = "../../../services/src/private_files.rs"]
 mod private_files;
-#[path = "../../node/src/quoted.rs"]
+#[path = "../../../node/src/quoted.rs"]
 mod quoted;
-#[path = "../../raft-transport/src/openraft/format/postcard.rs"]
+#[path = "../../../raft-transport/src/openraft/format/postcard.rs"]
 mod raft_postcard;
-#[path = "../../raft-transport/src/random.rs"]
+#[path = "../../../raft-transport/src/random.rs"]
 mod random;
-#[path = "../../node/src/relays.rs"]
+#[path = "../../../node/src/relays.rs"]
 mod relays;
-#[path = "../../node/src/cluster/revoked.rs"]
+#[path = "../../../node/src/cluster/revoked.rs"]
 mod revoked;
 #[path = "support/stubs.rs"]
 mod stubs;
 mod support;
-#[path = "../../node/src/cluster/token.rs"]
+#[path = "../../../node/src/cluster/token.rs"]
 mod token;
 #[path = "support/vm.rs"]
 mod vm;

@@ -4,28 +4,28 @@
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
-#[path = "../../cli/src/target/address.rs"]
+#[path = "../../../cli/src/target/address.rs"]
 mod address;
-#[path = "../../cli/src/target/credentials.rs"]
+#[path = "../../../cli/src/target/credentials.rs"]
 mod credentials;
-#[path = "../../cli/src/error.rs"]
+#[path = "../../../cli/src/error.rs"]
 mod error;
-#[path = "../../node/src/config/file.rs"]
+#[path = "../../../node/src/config/file.rs"]
 mod file;
-#[path = "../../cli/src/target/folder.rs"]
+#[path = "../../../cli/src/target/folder.rs"]
 mod folder;
-#[path = "../../cli/src/input.rs"]
+#[path = "../../../cli/src/input.rs"]
 mod input;
-#[path = "../../cli/src/names.rs"]
+#[path = "../../../cli/src/names.rs"]
 mod names;
-#[path = "../../node/src/config/rebinding.rs"]
+#[path = "../../../node/src/config/rebinding.rs"]
 mod rebinding;
-#[path = "../../cli/src/target/saved.rs"]
+#[path = "../../../cli/src/target/saved.rs"]
 mod saved;
 mod support;
-#[path = "../../cli/src/text.rs"]
+#[path = "../../../cli/src/text.rs"]
 mod text;
-#[path = "../../node/src/certificates/x509.rs"]
+#[path = "../../../node/src/certificates/x509.rs"]
 mod x509;
 
 use std::{env, fs, net::SocketAddr};
@@ -132,4 +132,4 @@ fn page(data: &[u8]) {
 }
 
 const PREFIX: &str = "FUZZED";
-const CERTIFICATE: &[u8] = include_bytes!("../../tests/compat/stored/format-1/relays/relay-ca.pem");
+const CERTIFICATE: &[u8] = include_bytes!("../../compat/stored/format-1/relays/relay-ca.pem");

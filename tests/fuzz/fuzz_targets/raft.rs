@@ -13,25 +13,25 @@
     reason = "the included files name features of their crates"
 )]
 
-#[path = "../../raft-transport/src/openraft/codec.rs"]
+#[path = "../../../raft-transport/src/openraft/codec.rs"]
 mod codec;
 #[path = "support/command.rs"]
 mod command;
-#[path = "../../raft-transport/src/openraft/format/mod.rs"]
+#[path = "../../../raft-transport/src/openraft/format/mod.rs"]
 mod format;
 // rustfmt would look for the tests of this file in the wrong folder.
 #[rustfmt::skip]
-#[path = "../../raft-transport/src/openraft/framed.rs"]
+#[path = "../../../raft-transport/src/openraft/framed.rs"]
 mod framed;
-#[path = "../../raft-transport/src/openraft/conversions.rs"]
+#[path = "../../../raft-transport/src/openraft/conversions.rs"]
 mod conversions;
-#[path = "../../raft-transport/src/openraft/member_info.rs"]
+#[path = "../../../raft-transport/src/openraft/member_info.rs"]
 mod member_info;
-#[path = "../../raft-transport/src/random.rs"]
+#[path = "../../../raft-transport/src/random.rs"]
 mod random;
-#[path = "../../raft-transport/src/openraft/store_id.rs"]
+#[path = "../../../raft-transport/src/openraft/store_id.rs"]
 mod store_id;
-#[path = "../../raft-transport/src/openraft/with_store.rs"]
+#[path = "../../../raft-transport/src/openraft/with_store.rs"]
 mod with_store;
 
 /// The path under which the included files import the conversions.

@@ -12,29 +12,29 @@
 // `disk_files` imports `vm::Vm` from that crate.
 extern crate self as blixard_services;
 
-#[path = "../../cli/src/target/address.rs"]
+#[path = "../../../cli/src/target/address.rs"]
 mod address;
-#[path = "../../node/src/backup/disk_files.rs"]
+#[path = "../../../node/src/backup/disk_files.rs"]
 mod disk_files;
-#[path = "../../cli/src/error.rs"]
+#[path = "../../../cli/src/error.rs"]
 mod error;
-#[path = "../../cli/src/flags.rs"]
+#[path = "../../../cli/src/flags.rs"]
 mod flags;
-#[path = "../../node/src/admin/host_address.rs"]
+#[path = "../../../node/src/admin/host_address.rs"]
 mod host_address;
-#[path = "../../node/src/admin/host_names.rs"]
+#[path = "../../../node/src/admin/host_names.rs"]
 mod host_names;
-#[path = "../../rpc/src/platform/proxy.rs"]
+#[path = "../../../rpc/src/platform/proxy.rs"]
 mod proxy;
-#[path = "../../node/src/quoted.rs"]
+#[path = "../../../node/src/quoted.rs"]
 mod quoted;
-#[path = "../../rpc/src/discovery/services.rs"]
+#[path = "../../../rpc/src/discovery/services.rs"]
 mod services;
-#[path = "../../cli/src/size.rs"]
+#[path = "../../../cli/src/size.rs"]
 mod size;
-#[path = "../../cli/src/text.rs"]
+#[path = "../../../cli/src/text.rs"]
 mod text;
-#[path = "../../rpc/src/transport/grpc/client/tunnel.rs"]
+#[path = "../../../rpc/src/transport/grpc/client/tunnel.rs"]
 mod tunnel;
 #[path = "support/vm.rs"]
 mod vm;

@@ -5,7 +5,7 @@
 
 extern crate proc_macro;
 
-#[path = "../../rpc-macros/src"]
+#[path = "../../../rpc-macros/src"]
 mod included {
     pub mod attr;
     pub mod errors;

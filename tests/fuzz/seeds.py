@@ -18,7 +18,7 @@ from blixard_rpc._wire import frames, heads
 from blixard_rpc._wire.fields import Fields, field, varint
 from blixard_rpc._wire.frames import Kind
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 # The base point of Ed25519 is a valid public key.
 KEY = b"\x58" + b"\x66" * 31
 RELAY = b"https://relay.example.org/?a=b&token=secret"
@@ -41,7 +41,7 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
 
 
 def corpus(target: str, pattern: str = "*") -> list[bytes]:
-    return [it.read_bytes() for it in sorted((ROOT / "fuzz/corpus" / target).glob(pattern))]
+    return [it.read_bytes() for it in sorted((ROOT / "tests/fuzz/corpus" / target).glob(pattern))]
 
 
 def sized(data: bytes) -> bytes:
@@ -326,7 +326,7 @@ def transcode() -> Iterator[bytes]:
 
 
 def schema() -> Iterator[bytes]:
-    for pattern in "fuzz/*.proto", "tests/framework/grpc/imported/proto/**/*.proto":
+    for pattern in "tests/fuzz/*.proto", "tests/framework/grpc/imported/proto/**/*.proto":
         yield from (b"\0" + it.read_bytes() for it in sorted(ROOT.glob(pattern)))
     for encoding in "latin-1", "utf-16":
         source = '/* é */ message A { optional bytes a = 1 [default = "é"]; } // é'

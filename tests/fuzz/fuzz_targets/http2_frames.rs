@@ -4,13 +4,13 @@
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
-#[path = "../../rpc/src/transport/grpc/socket/forward_write.rs"]
+#[path = "../../../rpc/src/transport/grpc/socket/forward_write.rs"]
 mod forward_write;
-#[path = "../../rpc/src/transport/grpc/http2/frame_scanner.rs"]
+#[path = "../../../rpc/src/transport/grpc/http2/frame_scanner.rs"]
 mod frame_scanner;
-#[path = "../../rpc/src/transport/grpc/socket/path_authority.rs"]
+#[path = "../../../rpc/src/transport/grpc/socket/path_authority.rs"]
 mod path_authority;
-#[path = "../../rpc/src/transport/grpc/socket/ping_ack.rs"]
+#[path = "../../../rpc/src/transport/grpc/socket/ping_ack.rs"]
 mod ping_ack;
 mod support;
 
