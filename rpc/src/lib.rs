@@ -128,53 +128,110 @@
 
 extern crate self as blixard_rpc;
 
-// This module comes first, so that the others can use its macro.
+// The twelve folders, in the order of ARCHITECTURE.md: each imports only from those before it.
 #[macro_use]
 mod platform;
+
+#[allow(unnameable_types, reason = "generated code infers most of these types")]
+mod encoding;
+
+pub mod message;
+
+pub mod call;
+
+pub mod client;
+
+pub mod server;
+
+pub mod middleware;
+
+mod introspection;
+
+pub mod transport;
+
+pub mod setup;
 
 #[doc(hidden)]
 #[allow(unnameable_types, reason = "generated code infers these types")]
 pub mod codegen;
-mod macros;
 
-// `checks`, `link` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits
-// by the path in `codegen`.
-pub mod call;
-pub mod client;
-pub mod codec;
-#[cfg(feature = "mdns")]
-pub mod discovery;
+#[cfg(feature = "testing-browser")]
+pub mod testing;
+
+#[cfg(test)]
+#[path = "testing/fixture.rs"]
+mod fixture;
 #[cfg(any(doc, doctest))]
 pub mod guide;
-pub mod inspect;
-#[cfg_attr(doc, doc(hidden))]
-pub mod link;
-pub mod message;
-pub mod middleware;
-pub mod observe;
-pub mod peers;
-pub mod reflection;
-pub mod runner;
+
+// The modules below only give public paths to items of these folders. Code in this crate imports from the folders.
+
+/// The encodings of messages.
+pub mod codec {
+    pub use crate::message::codec::Codec;
+}
+
+/// Finds servers on the local network, with multicast DNS. The [guide](crate::guide::groups) has
+/// an example.
+///
+/// Every host of the network can read and forge announcements. The handshake proves the key of a
+/// server, so a forged announcement can only make that server unreachable. Relays in announcements
+/// are ignored, because a client would send its token to them.
+#[cfg(feature = "mdns")]
+pub mod discovery {
+    pub use crate::setup::discovery::{Announcement, discover};
+}
+
+/// Metrics and trace contexts. The layers in [`middleware`] record them.
+pub mod observe {
+    pub use crate::call::observe::{Family, Metrics, Side, TraceContext};
+}
+
+/// Connected peers, and calls to them. The [guide](crate::guide::peers) has examples.
+pub mod peers {
+    pub use crate::{
+        call::connection::{ChannelState, Destination, Events, NetworkPath},
+        server::peers::{Answers, ConnectedPeers, PeerEvent, Session},
+    };
+}
+
+pub mod runner {
+    #![doc = include_str!("../docs/runner.md")]
+
+    #[cfg(feature = "config")]
+    pub use crate::setup::config::{ConfigError, ServerConfig, TlsSettings, TomlFile};
+    pub use crate::setup::migration::{
+        Carry, DualChannel, DualConfig, DualStats, Gate, Gated, Migration, MigrationStrategy, Mode,
+        Prefer, SideState, SideStats, Transport,
+    };
+    #[cfg(all(feature = "monitor", any(feature = "iroh", feature = "grpc")))]
+    pub use crate::setup::serve::Monitor;
+    #[cfg(any(feature = "iroh", feature = "grpc"))]
+    pub use crate::setup::serve::{Running, ServiceRunner};
+}
+
 /// Descriptors of services and methods, and the `.proto` text of a service.
 pub mod schema {
     pub use crate::{
-        method::{
+        encoding::{Schema, SchemaError},
+        message::method::{
             ErrorDetail, Fingerprint, MethodDescriptor, ServiceDescriptor, Shape,
             file_descriptor_set, proto_files,
         },
-        proto::{Schema, SchemaError},
     };
 }
-pub mod server;
-pub mod setup;
-pub mod status;
-#[cfg(feature = "testing-browser")]
-pub mod testing;
-#[cfg(feature = "transcode")]
-pub mod transcode;
-pub mod transport;
-#[cfg_attr(doc, doc(hidden))]
-pub mod wire;
+
+/// The typed details of a [`Status`], and the safe display of text that peers have chosen.
+pub mod status {
+    pub use crate::{
+        message::status::Detail,
+        platform::text::{OneLine, without_secrets},
+    };
+}
+
+// `checks`, `link` and `wire` are hidden only from the documentation. With a plain `doc(hidden)`, compiler errors would name their traits
+// by the path in `codegen`.
+
 /// The traits of generated code that errors of the compiler name.
 #[cfg_attr(doc, doc(hidden))]
 pub mod checks {
@@ -183,51 +240,34 @@ pub mod checks {
         Transferable, Value, Way,
     };
 }
+
+/// Calls over any connection with many byte streams.
+#[cfg_attr(doc, doc(hidden))]
+pub mod link {
+    pub use crate::transport::link::*;
+}
+
+/// The frames of the protocol on iroh, without I/O.
+#[cfg_attr(doc, doc(hidden))]
+pub mod wire {
+    pub use crate::transport::link::wire::*;
+}
+
 /// Items that the other crates of this workspace share. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "config")]
-    pub use crate::duration::parse as parse_duration;
+    pub use crate::platform::parse_duration;
     #[cfg(feature = "monitor")]
-    pub use crate::text::is_from_foreign_page;
+    pub use crate::platform::text::is_from_foreign_page;
     pub use crate::{
-        platform::small_file,
-        proto::{
-            EncodedFiles, Recipient, encoded_limit_bytes, has_one_reading, outline, print,
-            read_stored, write_stored, write_stored_unchecked,
+        encoding::{
+            EncodedFiles, Recipient, encoded_limit_bytes, outline, print, read_stored,
+            write_stored, write_stored_unchecked,
         },
-        text::LogLimiter,
+        platform::{small_file, text::LogLimiter},
     };
 }
-
-#[cfg_attr(
-    not(all(feature = "iroh", feature = "grpc")),
-    allow(unused, unreachable_pub, reason = "each transport uses a part")
-)]
-mod admission;
-mod agreement;
-mod backoff;
-mod code;
-mod connection;
-#[cfg(any(feature = "iroh", feature = "grpc-tls"))]
-mod credentials;
-mod dispatch;
-#[cfg(feature = "config")]
-mod duration;
-mod metadata;
-mod method;
-mod oneway;
-mod pool;
-#[allow(unnameable_types, reason = "generated code infers most of these types")]
-mod proto;
-mod registry;
-mod relay;
-mod retry;
-mod size_limits;
-mod text;
-
-#[cfg(test)]
-mod fixture;
 
 pub use blixard_rpc_macros::Message;
 #[doc = include_str!("../docs/rpc_error.md")]
@@ -235,7 +275,6 @@ pub use blixard_rpc_macros::RpcError;
 #[doc = include_str!("../docs/iroh_service.md")]
 pub use blixard_rpc_macros::iroh_service;
 // The example can only be compiled in this crate. rustdoc appends the macro's own documentation.
-pub use backoff::Backoff;
 /// Makes a struct or an enum usable in calls.
 ///
 /// # Examples
@@ -259,25 +298,35 @@ pub use backoff::Backoff;
 /// # Reference
 ///
 pub use blixard_rpc_macros::message;
-pub use call::{context::Context, payload::Streaming, peer::Peer};
-pub use client::options::{CallOptions, ResponseMetadata};
-pub use code::Code;
-pub use dispatch::{BoxFuture, Channel, Connect, Dispatch, Layer, Terminal};
-pub use message::codec::Message;
-pub use metadata::{InvalidMetadata, Metadata};
-pub use method::Priority;
-pub use platform::{block_on, task::spawn};
-pub use pool::{Pool, PoolConfig, PooledChannel};
+pub use call::{
+    context::Context,
+    dispatch::{BoxFuture, Channel, Connect, Dispatch, Layer, Terminal},
+    identity::Peer,
+    payload::Streaming,
+};
+pub use client::{
+    options::{CallOptions, ResponseMetadata},
+    pool::{Pool, PoolConfig, PooledChannel},
+};
 #[cfg(feature = "json")]
-pub use proto::Json;
-pub use proto::Postcard;
-pub use relay::Relay;
+pub use encoding::Json;
+#[cfg(feature = "transcode")]
+pub use introspection::transcode;
+pub use introspection::{inspect, reflection};
+pub use message::{
+    code::Code,
+    metadata::{InvalidMetadata, Metadata},
+    method::Priority,
+    size_limits::SizeLimits,
+    status::{Result, Status},
+    typed::Message,
+};
+pub use middleware::relay::Relay;
+pub use platform::{Backoff, block_on, task::spawn};
 pub use server::router::Router;
-pub use setup::client::{ConnectClient, Group, connect};
+pub use setup::connect::{ConnectClient, Group, connect};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use setup::serve::serve;
-pub use size_limits::SizeLimits;
-pub use status::error::{Result, Status};
 #[cfg(feature = "iroh")]
 pub use transport::iroh::network::{NetworkConfig, Reach};
 pub use transport::memory::Memory;

@@ -326,7 +326,7 @@ def transcode() -> Iterator[bytes]:
 
 
 def schema() -> Iterator[bytes]:
-    for pattern in "tests/fuzz/*.proto", "tests/framework/grpc/imported/proto/**/*.proto":
+    for pattern in "tests/fuzz/*.proto", "tests/framework/transport/grpc/imported/proto/**/*.proto":
         yield from (b"\0" + it.read_bytes() for it in sorted(ROOT.glob(pattern)))
     for encoding in "latin-1", "utf-16":
         source = '/* é */ message A { optional bytes a = 1 [default = "é"]; } // é'
@@ -437,7 +437,7 @@ def stored() -> Iterator[bytes]:
 
 def macros() -> Iterator[bytes]:
     item = rb"^#\[(?:iroh_service|message|derive)(?:\((.*)\))?\]\n((?s:.*?)^\})"
-    for path in sorted(ROOT.glob("tests/framework/ui/*/*.rs")):
+    for path in sorted(ROOT.glob("tests/framework/codegen/ui/*/*.rs")):
         found = re.findall(item, path.read_bytes(), re.MULTILINE)
         yield from (seed for it in found if len(seed := b"\0".join(it)) <= 1024)
 

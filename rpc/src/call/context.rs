@@ -11,12 +11,14 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::SetOnce;
 
-use super::{CallState, Compression, Extensions, Method, Peer, Request, Shutdown};
+use super::{
+    Compression, Method, Request, Shutdown,
+    identity::Peer,
+    state::{CallState, Extensions},
+};
 use crate::{
-    metadata::{InvalidMetadata, Metadata},
-    method::Priority,
-    platform::Instant,
-    platform::lock,
+    message::{InvalidMetadata, Metadata, Priority},
+    platform::{Instant, lock},
 };
 
 /// Context of a call: the peer, the deadline, the metadata of the request, and whether the caller still waits. The context also collects
@@ -169,7 +171,7 @@ impl Context {
     /// Calls over iroh and in memory have none.
     #[cfg(feature = "grpc")]
     #[must_use]
-    pub fn http_caller(&self) -> Option<&super::HttpCaller> {
+    pub fn http_caller(&self) -> Option<&super::identity::HttpCaller> {
         self.extension()
     }
 

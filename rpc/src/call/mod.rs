@@ -1,85 +1,56 @@
 //! The [`Request`] and the [`Response`] that pass through a [`Dispatch`](crate::Dispatch), and their parts.
 
-mod attempt;
-mod certificate;
+pub(crate) mod connection;
 pub(crate) mod context;
-
-pub(crate) mod error;
-mod execution;
-mod expiry;
-mod extensions;
-mod foreign_error;
-mod hook;
-#[cfg(feature = "grpc")]
-mod http_caller;
-
-mod key_id;
-
+pub(crate) mod dispatch;
+pub(crate) mod failure;
+pub(crate) mod identity;
+mod in_flight;
 mod memory;
-mod observer;
-mod shared_body;
-
-mod original;
-mod panic;
+pub(crate) mod observe;
+pub(crate) mod oneway;
 pub(crate) mod payload;
-pub(crate) mod peer;
-mod reroute;
-
 mod request;
-
 mod response;
-
+pub(crate) mod retry;
 mod shutdown;
-mod standing;
 mod state;
-mod wait;
 
-pub(crate) use crate::codec::Codec;
-
-pub(crate) use attempt::{Attempt, Origin, Retrier, Tried};
-pub(crate) use attempt::{MAX_KEPT_BYTES, MAX_KEPT_TOTAL_BYTES};
-pub use certificate::Certificate;
-pub(crate) use context::Context;
-
-pub use error::CallError;
-pub(crate) use execution::Executions;
-pub(crate) use expiry::{Expiry, Side};
-pub(crate) use extensions::Extensions;
-pub(crate) use hook::Hook;
-#[cfg(feature = "grpc")]
-pub use http_caller::HttpCaller;
-
-pub use key_id::KeyId;
-#[cfg(feature = "grpc-tls")]
-pub(crate) use key_id::from_hex;
-
-#[cfg(feature = "grpc")]
-pub(crate) use memory::guarded_bytes;
-pub(crate) use memory::{Allowance, CallMemory, Charge, Decoding, Intake, Total, Usage};
-pub(crate) use observer::{Observer, observe};
-pub(crate) use shared_body::{BodyGuard, SharedBody, lend};
-
-pub(crate) use original::Original;
-pub(crate) use panic::{Contained, catch, contain, contained};
-#[cfg(feature = "grpc")]
-pub(crate) use payload::CompressionChoice;
-pub use payload::Encoding;
-pub(crate) use payload::Streaming;
-pub(crate) use payload::check_size;
-pub use payload::{Amount, Batch, Body, BodyStream, Part, Sender};
-pub(crate) use payload::{Coding, Compression, Encoded, blamed, check_metadata, encode};
-pub(crate) use payload::{Compressed, encoding};
-pub(crate) use peer::Peer;
-pub(crate) use reroute::{Reroute, RerouteSignal};
-
-#[cfg(feature = "grpc-connect")]
-pub(crate) use request::PROXY_HEADERS;
-pub use request::{Method, Request};
-
-pub use response::Response;
-
-pub(crate) use shutdown::{GRACE, Shutdown, Subscribed};
-pub use standing::Standing;
-pub(crate) use state::{Arrival, CallState, Lifeline, Lineage};
 pub use tokio::sync::mpsc::error::TrySendError;
-pub(crate) use wait::Wait;
+
+#[cfg(feature = "grpc")]
+pub use self::identity::HttpCaller;
+#[cfg(feature = "grpc-tls")]
+pub(crate) use self::identity::from_hex;
+#[cfg(feature = "grpc-connect")]
+pub(crate) use self::request::PROXY_HEADERS;
+pub(crate) use self::{
+    connection::Hook,
+    context::Context,
+    dispatch::{
+        BoxFuture, Channel, Connect, Dispatch, Layer, LayerState, Permitted, Refused, Silent,
+        Terminal, lowest,
+    },
+    failure::{Contained, catch, contain, contained},
+    identity::Peer,
+    in_flight::{BodyGuard, Expiry, Observer, Original, SharedBody, Side, lend, with_observer},
+    memory::{Allowance, CallMemory, Charge, Decoding, Intake, Total, Usage},
+    payload::{
+        Coding, Compressed, Compression, Encoded, Streaming, blamed, check_metadata, check_size,
+        encode, encoding,
+    },
+    shutdown::{GRACE, Shutdown, Subscribed},
+    state::{
+        Arrival, Attempt, CallState, Extensions, Lifeline, Lineage, Origin, Purpose, Reroute,
+        RerouteSignal, Retrier, Tried, Wait,
+    },
+};
+pub use self::{
+    failure::CallError,
+    identity::{Certificate, KeyId, Standing},
+    payload::{Amount, Batch, Body, BodyStream, Encoding, Part, Sender},
+    request::{Method, Request},
+    response::Response,
+};
+#[cfg(feature = "grpc")]
+pub(crate) use self::{memory::guarded_bytes, payload::CompressionChoice, state::TowerId};

@@ -2,16 +2,18 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use super::{Arrival, Attempt, Body, CallState, Compression, Extensions, Lineage, Origin, Peer};
-use crate::size_limits::SizeLimits;
-use crate::{
-    agreement::{Claim, Claimed, Declared},
-    codec::Codec,
-    metadata::Metadata,
-    method::{MethodDescriptor, Priority},
-    status::OneLine,
+use super::{
+    Body, Compression,
+    identity::Peer,
+    state::{Arrival, Attempt, CallState, Extensions, Lineage, Origin},
 };
-use crate::{method::Shape, platform::Instant};
+use crate::{
+    message::{
+        Codec, Metadata, MethodDescriptor, Priority, Shape, SizeLimits,
+        agreement::{Claim, Claimed, Declared},
+    },
+    platform::{Instant, text::OneLine},
+};
 
 /// Method that a call is for.
 #[derive(Clone)]
@@ -97,7 +99,7 @@ impl Request {
     #[allow(clippy::unused_self, reason = "routes are a feature")]
     pub(crate) fn is_for_route(&self) -> bool {
         cfg_select! {
-            feature = "grpc-connect" => self.state.rare().is_some_and(|rare| rare.is_dry_run) && self.method.path() == crate::method::WEB_ROUTES,
+            feature = "grpc-connect" => self.state.purpose() == super::state::Purpose::DryRun && self.method.path() == crate::message::WEB_ROUTES,
             _ => false,
         }
     }
@@ -191,7 +193,7 @@ impl Request {
     pub(crate) fn claim(&self) -> Option<&Claim> {
         match self.claimed {
             Claimed::Nothing => None,
-            Claimed::Other => self.state.rare()?.claim.as_ref(),
+            Claimed::Other => self.state.rare()?.schema.claim.as_ref(),
             claimed => Some(Declared::of(self.method.descriptor()?)?.claim(claimed)),
         }
     }
@@ -200,7 +202,7 @@ impl Request {
     pub(crate) fn set_claim(&mut self, claim: Option<Claim>) {
         self.claimed = Claimed::Nothing;
         if claim.is_some() {
-            self.state.rare_mut().claim = claim;
+            self.state.rare_mut().schema.claim = claim;
             self.claimed = Claimed::Other;
         }
     }
@@ -263,7 +265,7 @@ impl Request {
             None => self
                 .state
                 .rare()
-                .is_some_and(|rare| rare.delivery.is_some()),
+                .is_some_and(|rare| rare.oneway.delivery.is_some()),
         }
     }
 }

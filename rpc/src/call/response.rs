@@ -1,7 +1,7 @@
 //! [`Response`]: the answer to a call.
 
 use super::Body;
-use crate::metadata::Metadata;
+use crate::message::Metadata;
 
 /// The answer to a call: the initial metadata and the messages. The trailing metadata becomes available at the end of the body.
 #[derive(Debug)]

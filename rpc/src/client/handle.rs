@@ -8,9 +8,8 @@ use std::{
 
 use super::options::CallOptions;
 use crate::{
-    dispatch::{Channel, Dispatch},
-    oneway::Deliveries,
-    status::Result,
+    call::{Channel, Dispatch, oneway::Deliveries},
+    message::Result,
 };
 
 /// The base of every generated client: a channel, and the options of the calls that are made through it.

@@ -7,10 +7,9 @@ use std::{
 };
 
 use super::{options::ResponseMetadata, outgoing::Progress, pending::PendingCall};
-use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, Body, BodyStream, Expiry},
-    status::Result,
+    call::{Amount, Batch, Body, BodyStream, Expiry, Part},
+    message::Result,
 };
 
 /// The response stream of a call. The stream ends early when the deadline passes, the parent call is cancelled, or the request stream

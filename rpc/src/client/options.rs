@@ -10,14 +10,13 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    call::{Compression, Context, Response, Wait, check_metadata},
-    metadata::{InvalidMetadata, Metadata},
-    method::{MethodDescriptor, Priority},
-    observe::names::{TRACEPARENT, TRACESTATE},
-    platform::lock,
-    status::{Result, Status},
+    call::{
+        Compression, Context, Response, Wait, check_metadata,
+        observe::names::{TRACEPARENT, TRACESTATE},
+    },
+    message::{InvalidMetadata, Metadata, MethodDescriptor, Priority, Result, SizeLimits, Status},
+    platform::{Instant, lock},
 };
-use crate::{platform::Instant, size_limits::SizeLimits};
 
 /// Settings of calls, applied with `client.with(CallOptions::new().deadline(..))`.
 ///

@@ -5,11 +5,9 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::{
-    call::{Codec, Coding, Streaming, encode},
-    message::{Arguments, Lent, MESSAGE},
-    method::MethodDescriptor,
-    proto::Value,
-    status::Result,
+    call::{Coding, Streaming, encode},
+    encoding::Value,
+    message::{Arguments, Codec, Lent, MESSAGE, MethodDescriptor, Result},
 };
 
 /// A value that is encoded like the request of a method. The client keeps it, because a new connection may need another codec.

@@ -9,11 +9,10 @@ use std::{
     task::{Context as TaskContext, Poll, Waker},
 };
 
-use crate::call::{Amount, Part};
 use crate::{
-    call::{BodyStream, CallError, Encoded, catch},
+    call::{Amount, BodyStream, CallError, Encoded, Part, catch},
+    message::{Result, Status},
     platform::lock,
-    status::{Result, Status},
 };
 
 /// Encodes the messages of a request stream.

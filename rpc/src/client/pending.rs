@@ -11,10 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{options::ResponseMetadata, outgoing::Progress};
 use crate::{
-    call::{Request, Response},
-    dispatch::{BoxFuture, Dispatch},
+    call::{BoxFuture, Dispatch, Request, Response},
+    message::{Result, Status},
     platform::Handle,
-    status::{Result, Status},
 };
 
 /// A call that the server has not answered yet. Dropping it cancels the call.

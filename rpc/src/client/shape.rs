@@ -4,6 +4,7 @@ use std::{any::Any, future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 
+use super::oneway::carry;
 use super::{
     handle::Client,
     incoming::Responses,
@@ -12,21 +13,18 @@ use super::{
     outgoing::{Progress, Requests},
     pending::PendingCall,
 };
-use crate::oneway::Delivery;
 use crate::{
-    agreement::{Claimed, Declared},
     call::{
-        Attempt, Batch, Body, CallError, CallState, Codec, Coding, Encoded, Expiry, Method, Origin,
-        Request, Response, Side, Streaming,
+        Attempt, Batch, Body, CallError, CallState, Channel, Coding, Dispatch, Encoded, Expiry,
+        Method, Origin, Request, Response, Side, Streaming, oneway::Delivery,
     },
-    code::Code,
-    dispatch::{Channel, Dispatch},
-    metadata::Metadata,
-    method::MethodDescriptor,
-    proto::Recipient,
-    status::{Result, Status},
+    encoding::Recipient,
+    message::{
+        Code, Codec, Metadata, MethodDescriptor, Result, SizeLimits, Status,
+        agreement::{Claimed, Declared},
+    },
+    platform::Instant,
 };
-use crate::{platform::Instant, size_limits::SizeLimits};
 
 impl<C: Dispatch> Client<C> {
     /// Makes a call with one request and one response. `request` is a value of the method's request type.
@@ -231,10 +229,9 @@ impl<C: Dispatch> Client<C> {
             channel.flush_on_drop = None;
         }
         let request = call.request(codec, Body::one(message));
-        let carried = delivery.carry(
-            request,
-            |request| async move { channel.dispatch(request).await },
-        );
+        let carried = carry(delivery, request, |request| async move {
+            channel.dispatch(request).await
+        });
         call.expiry.run(pin!(carried)).await
     }
 

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{call::Context, status::Status};
+use crate::{call::Context, message::Status};
 
 /// The return type of a method. A type that is not a result has this trait too, so that only its check with `Fallible` reports it.
 pub trait Returned<const IS_RESULT: bool>: Sized {

@@ -6,9 +6,11 @@ use std::{marker::PhantomData, time::Duration};
 use super::trait_probe::MaybeDetailed;
 use crate::{
     call::Coding,
-    message::{MESSAGE, Whole, fingerprint},
-    method::{AnyCoding, Cache, ErrorDetail, MethodDescriptor, Priority, ServiceDescriptor, Shape},
-    proto::{Describe, Schema},
+    encoding::{Describe, Schema},
+    message::{
+        AnyCoding, Cache, ErrorDetail, MESSAGE, MethodDescriptor, Priority, ServiceDescriptor,
+        Shape, Whole, fingerprint,
+    },
 };
 
 /// The type of the requests or of the responses of a method. `E` names the error enums that accompany responses.

@@ -5,11 +5,8 @@ use std::any::{TypeId, type_name};
 use bytes::BytesMut;
 
 use crate::{
-    agreement::ErrorVariant,
-    codec::Codec,
-    message::Message,
-    proto::{Recipient, Schema},
-    status::{Detail, Status},
+    encoding::{Recipient, Schema},
+    message::{Codec, Detail, Message, Status, agreement::ErrorVariant},
 };
 
 /// An error type whose statuses carry a typed detail. `#[derive(RpcError)]` implements this trait.

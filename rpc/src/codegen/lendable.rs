@@ -6,7 +6,7 @@
 use serde::Serializer;
 
 use super::describe::{Part, Transferable};
-use crate::proto::{
+use crate::encoding::{
     DecodeError, FieldType, Input, Schema, WireType,
     record::{Sink, field_functions},
     sendable::{Sendable, Way},

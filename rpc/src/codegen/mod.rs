@@ -4,6 +4,7 @@ mod alias;
 mod describe;
 mod detail;
 mod lendable;
+mod macros;
 mod stream_arguments;
 mod trait_probe;
 
@@ -27,20 +28,12 @@ pub use crate::{
     call::{
         Request, Response,
         context::Context,
-        error::{ErrorOfCall, Fallible},
+        dispatch::{Channel, Dispatch},
+        failure::{ErrorOfCall, Fallible},
         payload::Streaming,
     },
     client::{Client, options::CallOptions, outbound::ByReference},
-    code::Code,
-    codec::Codec,
-    dispatch::{Channel, Dispatch},
-    message::{
-        codec::Message,
-        lent::{Layout, Lent},
-        whole::{BOXED, Encode, FIELDS, MESSAGE, Whole},
-    },
-    method::{MethodDescriptor, Priority, ServiceDescriptor, Shape},
-    proto::{
+    encoding::{
         Choice, DecodeError, FieldInfo, FieldType, Fields, Input, Note, NumberInfo, Numbered,
         Output, Schema, Struct, TypeBody, TypeInfo, Value, ValueType, VariantInfo, VariantPayload,
         WireType,
@@ -50,8 +43,14 @@ pub use crate::{
         sendable::{NEVER, PLAIN, PRESENT, PROST, SERDE, Sendable, Way},
         serial,
     },
+    message::{
+        code::Code,
+        codec::Codec,
+        method::{MethodDescriptor, Priority, ServiceDescriptor, Shape},
+        status::{Result, Status},
+        typed::{BOXED, Encode, FIELDS, Layout, Lent, MESSAGE, Message, Whole},
+    },
     server::{Server, Service, shape::Call},
-    status::error::{Result, Status},
 };
 
 /// Result of a service for one call. The name is short because it occurs in every expansion.

@@ -4,7 +4,7 @@ use futures_util::StreamExt as _;
 
 use crate::{
     call::{CallError, Streaming},
-    status::Status,
+    message::Status,
 };
 
 impl<T: Send + 'static, E: CallError> Streaming<T, E> {

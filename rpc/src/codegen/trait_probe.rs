@@ -9,11 +9,8 @@ use std::marker::PhantomData;
 use super::detail::Detailed;
 use crate::{
     call::{Context, Streaming},
-    code::Code,
-    message::Message,
-    method::{AnyCoding, ErrorDetail},
-    proto::Value,
-    status::Status,
+    encoding::Value,
+    message::{AnyCoding, Code, ErrorDetail, Message, Status},
 };
 
 #[derive(Debug)]

@@ -129,15 +129,30 @@
 //!
 //! Postcard is used only between peers whose [fingerprints](crate::schema::Fingerprint) and names of fields are equal. Neither codec uses the derives of serde.
 
+pub(crate) mod agreement;
+pub(crate) mod code;
 pub(crate) mod codec;
-mod fingerprint;
-pub(crate) mod lent;
-mod postcard;
-pub(crate) mod single;
-mod wellknown;
-pub(crate) mod whole;
+pub(crate) mod length_prefix;
+pub(crate) mod limits;
+pub(crate) mod metadata;
+pub(crate) mod method;
+pub(crate) mod size_limits;
+pub(crate) mod status;
+pub(crate) mod typed;
 
-pub(crate) use codec::Message;
-pub(crate) use fingerprint::fingerprint;
-pub(crate) use lent::{Arguments, Lent};
-pub(crate) use whole::{Encode, MESSAGE, Whole};
+pub(crate) use self::{
+    code::Code,
+    codec::Codec,
+    metadata::{ENTRY_OVERHEAD_BYTES, HEALTH_PROBE, InvalidMetadata, Metadata, PREVIOUS_ATTEMPTS},
+    method::{
+        AnyCoding, Cache, ErrorDetail, Fingerprint, MethodDescriptor, Priority, ServiceDescriptor,
+        Shape, WEB_ROUTES, file_descriptor_set,
+    },
+    size_limits::{
+        MAX_MESSAGE_BYTES, MAX_METADATA_BYTES, METADATA_ADVICE, SizeLimits, message_advice,
+    },
+    status::{Detail, Result, Status, causes},
+    typed::{Arguments, Encode, Lent, MESSAGE, Message, Whole, fingerprint},
+};
+#[cfg(feature = "grpc")]
+pub(crate) use metadata::CONNECTION_REFUSED;

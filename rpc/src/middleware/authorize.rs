@@ -2,13 +2,11 @@
 
 use std::{fmt, sync::Arc};
 
+use crate::call::Purpose;
 use crate::{
-    call::{CallState, Method, Peer, Request, Response},
-    dispatch::{Dispatch, Layer},
-    metadata::Metadata,
-    method::MethodDescriptor,
-    peers::Session,
-    status::{Result, Status},
+    call::{CallState, Dispatch, Layer, Method, Peer, Request, Response},
+    message::{Metadata, MethodDescriptor, Result, Status},
+    server::peers::Session,
 };
 
 /// Decides for each call whether it is permitted, before any request message is read. The decision also applies to methods that do not
@@ -130,7 +128,7 @@ impl Caller<'_> {
     /// peers. Answer as for a call, but do not log or count it.
     #[must_use]
     pub fn is_question(&self) -> bool {
-        self.state.rare().is_some_and(|rare| rare.is_question)
+        self.state.purpose() == Purpose::Question
     }
 
     /// Returns the connection of the caller, with the values that its admission or its login has set.

@@ -1,9 +1,8 @@
 //! [`Channel::compress`]: enables compression for the calls of a client.
 
 use crate::{
-    call::{Encoding, Request, Response},
-    dispatch::{Channel, Dispatch},
-    status::Result,
+    call::{Channel, Dispatch, Encoding, Request, Response},
+    message::Result,
 };
 
 impl Channel {

@@ -3,11 +3,9 @@
 use std::{pin::pin, time::Duration};
 
 use crate::{
-    call::{Expiry, Request, Response, Side},
-    dispatch::{Dispatch, Layer},
-    metadata::HEALTH_PROBE,
+    call::{Dispatch, Expiry, Layer, Request, Response, Side},
+    message::{HEALTH_PROBE, Result},
     platform::Instant,
-    status::Result,
 };
 
 /// Sets a deadline for calls without one, and shortens deadlines that exceed a maximum. This layer also enforces the new deadline, for

@@ -5,9 +5,8 @@ use std::{fmt, sync::Arc};
 use futures_util::TryFutureExt as _;
 
 use crate::{
-    call::{Original, Request, Response},
-    dispatch::{Channel, Dispatch, Layer},
-    status::Result,
+    call::{Channel, Dispatch, Layer, Original, Request, Response},
+    message::Result,
 };
 
 /// Creates a layer from an async function, which receives each call and the [`Next`] step.

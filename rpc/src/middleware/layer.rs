@@ -1,9 +1,6 @@
 //! [`Stack`]: combines two layers into one.
 
-use crate::{
-    call::{Peer, Standing},
-    dispatch::{Channel, Dispatch, Layer, LayerState, lowest},
-};
+use crate::call::{Channel, Dispatch, Layer, LayerState, Peer, Standing, lowest};
 
 /// Combines two layers into one. Calls pass the outer layer first.
 #[derive(Clone, Copy, Debug)]

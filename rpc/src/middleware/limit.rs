@@ -9,14 +9,13 @@ use std::{
     },
 };
 
-use crate::oneway::SequenceSlot;
 use crate::{
-    admission::{CallLimiter, LimiterPermit},
-    call::{Expiry, Method, Observer, Request, Reroute, Response, Side, observe},
-    code::Code,
-    dispatch::{Dispatch, Layer},
+    call::{
+        Dispatch, Expiry, Layer, Method, Observer, Request, Reroute, Response, Side, with_observer,
+    },
+    message::{Code, Result, Status},
     platform::Instant,
-    status::{Result, Status},
+    server::admission::{CallLimiter, LimiterPermit},
 };
 
 /// Limits the number of concurrent calls. A streaming call counts until its stream ends. Further calls wait in a queue of limited length,
@@ -137,13 +136,13 @@ impl<D: Dispatch> Dispatch for Limited<D> {
                 deadline,
                 &request.attempt.reroute
             ));
-            let slot = SequenceSlot::of(&request.state);
+            let slot = request.state.slot();
             Some(match slot {
                 Some(slot) => slot.in_order(place).await?,
                 None => place.await?,
             })
         };
-        observe(Running(place), deadline, || self.inner.dispatch(request)).await
+        with_observer(Running(place), deadline, || self.inner.dispatch(request)).await
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use crate::{
-    call::{Observer, Part, Request, Response, observe},
-    code::Code,
-    dispatch::{Channel, Dispatch, Layer},
-    observe::{MethodMetrics, Metrics, Side},
+    call::{
+        Channel, Dispatch, Layer, Observer, Part, Request, Response,
+        observe::{MethodMetrics, Metrics, Side},
+        with_observer,
+    },
+    message::{Code, Result},
     platform::Instant,
-    status::Result,
 };
 
 /// Counts calls by side, service and method. The metrics contain the number of calls by status code, their durations, the number of calls
@@ -101,7 +102,7 @@ impl<D: Dispatch> Dispatch for Measured<D> {
                 side,
                 began: Instant::now(),
             };
-            observe(call, request.deadline, || self.inner.dispatch(request)).await
+            with_observer(call, request.deadline, || self.inner.dispatch(request)).await
         }
     }
 

@@ -12,6 +12,7 @@ mod layer;
 mod limit;
 mod measure;
 mod policy;
+pub(crate) mod relay;
 mod retry;
 mod roles;
 #[cfg_attr(
@@ -39,4 +40,4 @@ pub use trace::{Trace, Traced};
 
 #[cfg(feature = "grpc")]
 pub use self::tower::{FromTower, from_tower};
-pub use crate::method::WEB_ROUTES;
+pub use crate::message::method::WEB_ROUTES;

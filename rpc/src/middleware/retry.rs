@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crate::{
-    backoff::Backoff,
-    call::{Request, Response, Retrier, Wait},
-    code::Code,
-    dispatch::{Dispatch, Layer},
-    retry::{RetryRule, Retrying},
-    status::Result,
+    call::{
+        Dispatch, Layer, Request, Response, Retrier, Wait,
+        retry::{RetryRule, Retrying},
+    },
+    message::{Code, Result},
+    platform::Backoff,
 };
 
 /// Sends calls again that failed with `UNAVAILABLE`, where that is safe: the method is idempotent, or the server certainly did not begin to

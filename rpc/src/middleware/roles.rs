@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::authorize::{Authorizer, Caller};
 use crate::{
     call::{KeyId, Peer},
-    status::{Result, Status},
+    message::{Result, Status},
 };
 
 /// An [`Authorizer`] with a list of keys for each role. A method that has no entry is refused.

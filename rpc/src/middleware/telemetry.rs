@@ -4,9 +4,11 @@
 use tracing::Span;
 
 use crate::{
-    call::{Peer, Request},
-    code::Code,
-    observe::{Side, TraceContext, names::TRACESTATE},
+    call::{
+        Peer, Request,
+        observe::{Side, TraceContext, names::TRACESTATE},
+    },
+    message::Code,
 };
 
 /// Starts the exported span, and returns its ids. Returns `None` if no OpenTelemetry layer records the span.

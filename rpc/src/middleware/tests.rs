@@ -1,6 +1,16 @@
 //! Tests of the layers with the service of the fixture.
 
-use crate::dispatch::Terminal as _;
+use crate::{
+    CallOptions, Channel, Code, Dispatch, Layer, Memory, Message, Result, Router, Status,
+    call::{
+        Batch, Body, Method, Request, RerouteSignal, Response, Terminal as _,
+        observe::{Metrics, TraceContext},
+    },
+    client::Client,
+    fixture::*,
+    message::Codec,
+    platform::Backoff,
+};
 use std::{
     future::poll_fn,
     sync::{
@@ -15,14 +25,6 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::{
-    CallOptions, Channel, Code, Dispatch, Layer, Memory, Message, Result, Router, Status,
-    backoff::Backoff,
-    call::{Batch, Body, Codec, Method, Request, RerouteSignal, Response},
-    client::Client,
-    fixture::*,
-    observe::{Metrics, TraceContext},
-};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,19 +4,25 @@ use std::{
     fmt,
     future::poll_fn,
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll},
 };
 
+use rustc_hash::FxHashMap;
 use tokio::sync::Mutex;
 use tower::{BoxError, Service, load_shed::error::Overloaded, timeout::error::Elapsed};
 
 use super::function::Next;
 use crate::{
-    call::{Expiry, Original, Request, Response, Side},
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState},
+    call::{
+        BoxFuture, Channel, Dispatch, Expiry, Layer, LayerState, Original, Request, Response, Side,
+        TowerId,
+    },
+    message::{Result, Status},
     platform::lock,
-    status::{Result, Status},
 };
 
 /// Converts a layer of tower that accepts any request, such as a timeout, a rate limit or load
@@ -59,20 +65,33 @@ where
                 onward,
             }
         });
-        lock(&shared.onward.0).retain(|it| it.strong_count() > 0);
-        lock(&shared.onward.0).push(Arc::downgrade(&inner));
-        Channel::new(Towered { shared, inner })
+        let id = shared.onward.add(&inner);
+        Channel::new(Towered { shared, inner, id })
     }
 }
 
 struct Towered<S> {
     shared: Arc<Shared<S>>,
     inner: Arc<Channel>,
+    id: TowerId,
 }
 
 /// Passes a call to the services behind the instance that it has entered.
 #[derive(Clone, Default)]
-struct Onward(Arc<std::sync::Mutex<Vec<Weak<Channel>>>>);
+struct Onward(Arc<std::sync::Mutex<FxHashMap<TowerId, Weak<Channel>>>>);
+
+impl Onward {
+    /// Adds the services behind an instance. They stay weak, because a service that keeps a context must not keep itself alive.
+    fn add(&self, inner: &Arc<Channel>) -> TowerId {
+        // Unique in the process, so that the id of another layer finds nothing here.
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let id = TowerId(NEXT_ID.fetch_add(1, Ordering::Relaxed));
+        let mut instances = lock(&self.0);
+        instances.retain(|_, inner| inner.strong_count() > 0);
+        instances.insert(id, Arc::downgrade(inner));
+        id
+    }
+}
 
 tokio::task_local! {
     /// Follows a task to another request, as in tower's `Retry`.
@@ -84,11 +103,11 @@ impl Dispatch for Onward {
         let entered = request
             .state
             .rare()
-            .and_then(|rare| rare.behind_tower.as_ref())
-            .map(|behind| {
-                behind
-                    .upgrade()
-                    .and_then(|behind| behind.downcast().ok())
+            .and_then(|rare| rare.tower)
+            .map(|id| {
+                lock(&self.0)
+                    .get(&id)
+                    .and_then(Weak::upgrade)
                     .ok_or_else(|| Status::cancelled("the caller has dropped its channel"))
             })
             .transpose()?;
@@ -102,7 +121,7 @@ impl Dispatch for Onward {
                     .ok()
             })
             .or_else(|| {
-                let mut all = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
+                let mut all = Vec::from_iter(lock(&self.0).values().filter_map(Weak::upgrade));
                 all.pop().filter(|_| all.is_empty())
             });
         let unknown = || {
@@ -132,7 +151,7 @@ where
             channel: Arc::clone(&self.inner),
             original: Some(Original::of(&mut request)),
         };
-        request.state.rare_mut().behind_tower = Some(Arc::downgrade(&self.inner) as _);
+        request.state.rare_mut().tower = Some(self.id);
         let begin = async {
             let mut service = self.shared.service.lock().await;
             poll_fn(|cx| service.poll_ready(cx)).await.map_err(status)?;

@@ -4,11 +4,12 @@ use tracing::{Span, field};
 
 use super::telemetry;
 use crate::{
-    call::{Observer, Request, Response, observe},
-    code::Code,
-    dispatch::{Dispatch, Layer},
-    observe::{Side, TraceContext, names},
-    status::Result,
+    call::{
+        Dispatch, Layer, Observer, Request, Response,
+        observe::{Side, TraceContext, names},
+        with_observer,
+    },
+    message::{Code, Result},
 };
 
 /// Creates a span named `call` for each call. The span lasts until the response stream ends. Its fields are `side`, `service`, `method`,
@@ -132,7 +133,7 @@ impl<D: Dispatch> Dispatch for Traced<D> {
         async move {
             let span = self.trace.open(&mut request);
             let deadline = request.deadline;
-            observe(InSpan(span, self.trace.side), deadline, || {
+            with_observer(InSpan(span, self.trace.side), deadline, || {
                 self.inner.dispatch(request)
             })
             .await

@@ -4,10 +4,8 @@
 use futures_util::TryFutureExt as _;
 
 use crate::{
-    agreement::Declared,
-    call::{Request, Response},
-    dispatch::Dispatch,
-    status::Result,
+    call::{Dispatch, Request, Response},
+    message::{Result, agreement::Declared},
 };
 
 /// Corrects the refusals of a dispatch. See [`Executions`](crate::call::Executions).

@@ -2,14 +2,13 @@
 
 use std::{mem, sync::Arc};
 
-use crate::call::Part;
+use super::peers::{Activity, Session};
 use crate::{
-    agreement::{Declared, Verdict, Verdicts},
-    call::{Body, Codec, Peer, Request},
-    method::MethodDescriptor,
-    observe,
-    peers::{Activity, Session},
-    status::{Result, Status},
+    call::{Body, Part, Peer, Request, observe},
+    message::{
+        Codec, MethodDescriptor, Result, Status,
+        agreement::{Declared, Verdict, Verdicts},
+    },
 };
 
 /// Checks the claim of a request. This runs behind all layers, so that only a permitted caller learns anything about the method.
@@ -29,7 +28,7 @@ pub(super) fn check(
     let verdicts = request
         .state
         .rare()
-        .and_then(|rare| rare.verdicts.as_deref())
+        .and_then(|rare| rare.schema.verdicts.as_deref())
         .unwrap_or(verdicts);
     let checked = match verdicts.judge(claim, own) {
         Verdict::Unknown => return Err(Declared::ask(method.path, claim)),
@@ -78,7 +77,9 @@ impl Reporter {
             activity: Session::of_connection(state)
                 .and_then(Session::activity)
                 .cloned(),
-            is_tolerated: state.rare().is_some_and(|rare| rare.tolerates_conflicts),
+            is_tolerated: state
+                .rare()
+                .is_some_and(|rare| rare.schema.tolerates_conflicts),
         }
     }
 

@@ -9,10 +9,8 @@ use std::{
 use pin_project_lite::pin_project;
 
 use crate::{
-    call::{CallMemory, Request, Response, contain},
-    dispatch::BoxFuture,
-    size_limits::SizeLimits,
-    status::{Result, Status},
+    call::{BoxFuture, CallMemory, Request, Response, contain},
+    message::{Result, SizeLimits, Status},
 };
 
 /// Passes a request to `dispatch`, which may panic before it returns a future. The call holds `memory` until its handler has ended, and
@@ -133,7 +131,7 @@ mod tests {
     use super::*;
     use crate::{
         Channel, Code, Memory, iroh_service,
-        method::ServiceDescriptor,
+        message::ServiceDescriptor,
         server::{Server, Service, shape::Call},
     };
 

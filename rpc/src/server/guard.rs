@@ -9,8 +9,7 @@ use pin_project_lite::pin_project;
 
 use crate::{
     call::{Expiry, Response, catch, contain},
-    method::MethodDescriptor,
-    status::{Result, Status},
+    message::{MethodDescriptor, Result, Status},
 };
 
 /// Runs a handler until its deadline, and catches panics at each poll. A handler whose deadline has already passed is not started.

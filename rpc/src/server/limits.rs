@@ -3,16 +3,12 @@
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use std::sync::Arc;
 
-use super::router::Router;
-use crate::{
-    admission::Rules,
-    call::{Peer, Standing},
-};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-use crate::{
-    admission::{Admission, Caller, ClientGroup, Gauge, ServerLimits},
-    dispatch::Terminal as _,
-};
+use super::admission::{Admission, Caller, ClientGroup, Gauge, ServerLimits};
+use super::{admission::Rules, router::Router};
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::call::Terminal as _;
+use crate::call::{Peer, Standing};
 
 impl Router {
     /// Sets the total memory that callers can make the server hold for their requests, on all transports together. The default is 1000 MiB,

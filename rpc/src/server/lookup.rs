@@ -3,10 +3,7 @@
 
 use crate::{
     call::Method,
-    codec::Codec,
-    method::{MethodDescriptor, ServiceDescriptor},
-    status::{Result, Status},
-    wire::limits::MAX_PATH_BYTES,
+    message::{Codec, MethodDescriptor, Result, ServiceDescriptor, Status, limits::MAX_PATH_BYTES},
 };
 
 /// Returns the method of `service` that a request addresses.

@@ -1,13 +1,20 @@
 //! The server side above the transports: generated servers, the shapes of calls, and the [`Router`], which combines services.
 
+#[cfg_attr(
+    not(all(feature = "iroh", feature = "grpc")),
+    allow(unused, unreachable_pub, reason = "each transport uses a part")
+)]
+pub(crate) mod admission;
 mod checked;
 mod conflicts;
 mod execution;
 mod guard;
 mod limits;
+pub(crate) mod peers;
 mod precheck;
 
 mod lookup;
+pub(crate) mod oneway;
 mod outline_request;
 mod requests;
 pub(crate) mod router;

@@ -6,10 +6,8 @@
 use tokio::sync::mpsc;
 
 use crate::{
-    agreement::Declared,
-    call::{Request, Response},
-    dispatch::BoxFuture,
-    status::Result,
+    call::{BoxFuture, Request, Response},
+    message::{Result, agreement::Declared},
 };
 
 type Answer<'a> = BoxFuture<'a, Result<Response>>;
@@ -21,7 +19,7 @@ pub(super) fn above_layers<'a>(
     call: impl FnOnce(Request) -> Answer<'a>,
 ) -> Answer<'a> {
     let (sender, mut questions) = mpsc::channel(1);
-    request.state.rare_mut().questions = Some(sender);
+    request.state.rare_mut().schema.questions = Some(sender);
     let check = request.attempt.executions.watch();
     let mut answer = call(request);
     Box::pin(async move {
@@ -45,7 +43,11 @@ pub(super) fn below_layers<'a>(
     request: Request,
     call: impl FnOnce(Request) -> Answer<'a>,
 ) -> Answer<'a> {
-    let Some(sender) = request.state.rare().and_then(|rare| rare.questions.clone()) else {
+    let Some(sender) = request
+        .state
+        .rare()
+        .and_then(|rare| rare.schema.questions.clone())
+    else {
         return call(request);
     };
     let answer = call(request);

@@ -6,13 +6,15 @@
 
 use std::sync::Arc;
 
-use crate::oneway::{SequenceSlot, forward};
+use super::oneway::forward;
 use crate::{
-    agreement::{Claimed, Verdicts},
-    call::{CallState, Request, Response},
-    connection::ChannelState,
-    dispatch::Dispatch,
-    status::Result,
+    call::{
+        CallState, Dispatch, Request, Response, connection::ChannelState, oneway::SequenceSlot,
+    },
+    message::{
+        Result,
+        agreement::{Claimed, Verdicts},
+    },
 };
 
 /// Checks that the handler of a call may begin.
@@ -50,7 +52,12 @@ impl<D: Dispatch> Foreign<D> {
     async fn begin(&self, mut request: Request) -> Result<Response> {
         enter(&request.state)?;
         if self.verdicts.is_some() && request.claimed != Claimed::Nothing {
-            request.state.rare_mut().verdicts.clone_from(&self.verdicts);
+            request
+                .state
+                .rare_mut()
+                .schema
+                .verdicts
+                .clone_from(&self.verdicts);
         }
         self.inner.dispatch(request).await
     }
@@ -75,7 +82,7 @@ impl<D: Dispatch> Foreign<D> {
 
 impl<D: Dispatch> Dispatch for Foreign<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        match SequenceSlot::of(&request.state) {
+        match request.state.slot() {
             Some(slot) => Box::pin(self.begin_in_order(request, slot)).await,
             None => self.begin(request).await,
         }

@@ -2,29 +2,30 @@
 
 use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+use super::peers::{Presence, Session};
 use super::{
     checked::Checked,
     lookup::{is_plain, no_such_service, not_a_path, resolve, service_of},
     outline_request::{above_layers, below_layers},
+    peers::{Activity, ConnectedPeers, Rights, Rule, ServerId},
     precheck::Foreign,
     service::{Server, Service},
 };
-use crate::size_limits::SizeLimits;
-use crate::{
-    agreement::Claimed,
-    call::{Arrival, Codec, Encoding, Lineage, Method, Peer, Request, Response, Standing},
-    connection::ChannelState,
-    dispatch::{BoxFuture, Channel, Dispatch, Layer, LayerState, Terminal, lowest},
-    metadata::HEALTH_PROBE,
-    method::{MethodDescriptor, ServiceDescriptor},
-    peers::{Activity, ConnectedPeers, Rights, Rule, ServerId},
-    status::{Result, Status},
-    text::warn,
-};
+#[cfg(feature = "grpc-connect")]
+use crate::call::Purpose;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
+use crate::call::{Hook, Shutdown};
 use crate::{
-    call::{Hook, Shutdown},
-    peers::{Presence, Session},
+    call::{
+        Arrival, BoxFuture, Channel, Dispatch, Encoding, Layer, LayerState, Lineage, Method, Peer,
+        Request, Response, Standing, Terminal, connection::ChannelState, lowest,
+    },
+    message::{
+        Codec, HEALTH_PROBE, MethodDescriptor, Result, ServiceDescriptor, SizeLimits, Status,
+        agreement::Claimed,
+    },
+    platform::text::warn,
 };
 
 /// Combines several services into one [`Dispatch`], which transports serve and clients can call in memory.
@@ -58,7 +59,7 @@ pub struct Router {
     /// Set in the router of a server or a connection. Its requests share the value, so that they allocate nothing.
     pub(crate) arrival: Option<Arc<Arrival>>,
     /// The total for the memory of requests. Clones share it, so that it covers all transports.
-    pub(crate) shared: crate::admission::SharedLimits,
+    pub(crate) shared: crate::server::admission::SharedLimits,
     /// Whether this is the router of a connection, which a revocation closes.
     owns_connection: bool,
     allows_everyone: bool,
@@ -321,7 +322,7 @@ impl Router {
         };
         let exists = |path: &str| {
             self.resolve(path).is_some()
-                || [crate::method::WEB_ROUTES, crate::peers::JOIN_PATH].contains(&path)
+                || [crate::message::WEB_ROUTES, crate::server::peers::JOIN_PATH].contains(&path)
                 || is_foreign(path)
         };
         self.layers
@@ -564,7 +565,7 @@ impl Router {
             request.arrive(Arc::clone(arrival));
         }
         if self.tolerates_conflicts {
-            request.state.rare_mut().tolerates_conflicts = true;
+            request.state.rare_mut().schema.tolerates_conflicts = true;
         }
         if let Some(compression) = &request.compression {
             compression.responses.set_encoding(self.encoding);
@@ -750,9 +751,9 @@ impl Services {
     #[inline]
     fn route(&self, request: &mut Request) -> Result<&Channel> {
         #[cfg(feature = "grpc-connect")]
-        if request.state.rare().is_some_and(|rare| rare.is_dry_run) {
+        if request.state.purpose() == Purpose::DryRun {
             static PERMITTED: std::sync::LazyLock<Channel> =
-                std::sync::LazyLock::new(|| Channel::new(crate::dispatch::Permitted));
+                std::sync::LazyLock::new(|| Channel::new(crate::call::Permitted));
             if request.is_for_route() {
                 return Ok(&PERMITTED);
             }

@@ -24,7 +24,7 @@ use std::{
 };
 
 use crate::{
-    dispatch::BoxFuture,
+    call::BoxFuture,
     platform::{Instant, lock, requeue, spawn, waking_workers},
 };
 

@@ -16,7 +16,7 @@ use tokio::sync::SetOnce;
 
 use super::runners::Runners;
 use crate::{
-    dispatch::BoxFuture,
+    call::BoxFuture,
     platform::{Sleep, has_workers, is_simulated, requeue, sleep},
 };
 

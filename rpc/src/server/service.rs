@@ -14,11 +14,11 @@ use super::{
     shape::Call,
 };
 use crate::{
-    agreement::{Claimed, Verdicts, service_id},
-    call::{Codec, Peer, Request, Response},
-    dispatch::{BoxFuture, Dispatch, Terminal},
-    method::{MethodDescriptor, ServiceDescriptor},
-    status::Result,
+    call::{BoxFuture, Dispatch, Peer, Request, Response, Terminal},
+    message::{
+        Codec, MethodDescriptor, Result, ServiceDescriptor,
+        agreement::{Claimed, Verdicts, service_id},
+    },
 };
 
 /// Connects a service to the implementations `T` of its trait. `#[iroh_service]` implements this trait for the marker type of the service.

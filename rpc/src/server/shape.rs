@@ -16,25 +16,18 @@ use super::{
     requests::yielding,
     subscription::Subscription,
 };
-use crate::call::{Amount, Part};
-use crate::call::{Contained, contained};
-use crate::oneway::SequenceSlot;
 use crate::{
-    agreement::mark_compared,
     call::{
-        Body, BodyStream, CallError, CallState, Charge, Codec, Coding, Context, Decoding, Encoded,
-        Expiry, Extensions, Method, Request, Response, Side, Streaming, blamed, catch,
-        check_metadata,
+        Amount, Body, BodyStream, BoxFuture, CallError, CallState, Charge, Coding, Contained,
+        Context, Decoding, Encoded, Expiry, Extensions, Method, Part, Request, Response, Side,
+        Streaming, blamed, catch, check_metadata, contained, oneway::SequenceSlot,
     },
-    dispatch::BoxFuture,
-    metadata::Metadata,
-    method::{MethodDescriptor, Priority},
-    proto::Recipient,
-    status::{Result, Status},
-};
-use crate::{
+    encoding::Recipient,
+    message::{
+        Codec, Metadata, MethodDescriptor, Priority, Result, SizeLimits, Status,
+        agreement::mark_compared,
+    },
     platform::{Instant, has_workers, wake_worker},
-    size_limits::SizeLimits,
 };
 
 /// An incoming call to a method of the service. `A` is the type of its result, which is always [`Response`].
@@ -215,7 +208,7 @@ impl Call {
         Fut: Future<Output = ()> + Send,
     {
         async move {
-            let slot = SequenceSlot::of(self.state());
+            let slot = self.state().slot();
             let order = due(slot.as_deref()).await;
             let request = self.read_one().await?;
             // The call may have waited for its turn, and its caller has left.
@@ -282,7 +275,8 @@ impl Call {
             return Err(wrong_number(path, "more than one message"));
         }
         // The small one-way calls of clients without a `Sequencer` keep their order only while they do not wait.
-        if is_stream && (!self.method.oneway || message.len() > crate::wire::limits::MAX_HEAD_BYTES)
+        if is_stream
+            && (!self.method.oneway || message.len() > crate::message::limits::MAX_HEAD_BYTES)
         {
             wake_worker().await;
         }
@@ -352,7 +346,7 @@ impl Call {
         let subscribed = self
             .state()
             .rare()
-            .and_then(|rare| rare.subscribed.as_ref());
+            .and_then(|rare| rare.streams.subscribed.as_ref());
         let body = Body::stream(Responses {
             subscription: shutdown.map(|shutdown| Subscription::new(shutdown, subscribed)),
             stream: contained(Encoded::new(
@@ -508,7 +502,7 @@ impl Drop for HandlerContext {
 }
 
 fn is_plain_json(state: &CallState) -> bool {
-    state.rare().is_some_and(|rare| rare.is_plain_json)
+    state.rare().is_some_and(|rare| rare.schema.is_plain_json)
 }
 
 /// Returns an empty charge for the decoded requests of a call. The layers have admitted the call, so it may use the reserve of its method.
@@ -521,7 +515,7 @@ fn payer(state: &CallState, method: &MethodDescriptor) -> Option<Charge> {
 #[inline]
 fn recipient(state: &CallState) -> Recipient {
     match state.rare() {
-        Some(rare) if rare.tolerates_conflicts => Recipient::Program,
+        Some(rare) if rare.schema.tolerates_conflicts => Recipient::Program,
         _ => Recipient::Handler,
     }
 }

@@ -8,9 +8,8 @@ use futures_util::{
 };
 
 use crate::{
-    call::{Shutdown, Subscribed},
-    dispatch::BoxFuture,
-    status::{Result, Status},
+    call::{BoxFuture, Shutdown, Subscribed},
+    message::{Result, Status},
 };
 
 /// State of a stream with [`until_shutdown`](crate::Streaming::until_shutdown).

@@ -1,22 +1,21 @@
 //! The builders and handles of [`serve`](crate::serve) and [`connect`](crate::connect). The [guide](crate::guide::connecting) explains keys, tickets and restarts.
 
-pub(crate) mod client;
+#[cfg(feature = "config")]
+pub(crate) mod config;
+pub(crate) mod connect;
+#[cfg(feature = "mdns")]
+pub(crate) mod discovery;
 #[cfg(feature = "iroh")]
 mod endpoint;
-#[cfg(feature = "iroh")]
-mod own_calls;
+pub(crate) mod migration;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) mod serve;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-mod serving;
 
-pub use client::{Connecting, Target};
+pub use connect::{Connecting, Target};
+#[cfg(feature = "iroh")]
+pub use endpoint::{load_or_create_key, replace_ticket};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
-pub use serve::Serve;
-#[cfg(any(feature = "iroh", feature = "grpc"))]
-pub use serving::Serving;
+pub use serve::{Serve, Serving};
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use crate::platform::Signals;
-#[cfg(feature = "iroh")]
-pub use crate::runner::key::{load_or_create_key, replace_ticket};

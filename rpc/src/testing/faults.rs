@@ -11,15 +11,12 @@ use std::{
     time::Duration,
 };
 
-use crate::call::{Amount, Part};
-use crate::platform::sleep;
-use fastrand::Rng;
-
 use crate::{
-    call::{Body, Request, Response},
-    dispatch::{Dispatch, Layer},
-    status::{Result, Status},
+    call::{Amount, Body, Dispatch, Layer, Part, Request, Response},
+    message::{Result, Status},
+    platform::sleep,
 };
+use fastrand::Rng;
 
 /// A [`Layer`] that injects faults into calls, for tests of software that uses this crate. It works with every transport and router.
 ///

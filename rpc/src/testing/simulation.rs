@@ -15,14 +15,16 @@ use futures_util::{FutureExt as _, task::AtomicWaker};
 use tokio::{runtime::Builder, task::JoinHandle};
 
 #[cfg(feature = "iroh")]
-use crate::transport::iroh::{IrohPeer, SimulatedConnector};
+use crate::transport::iroh::{IrohPeer, simulated::SimulatedConnector};
 use crate::{
+    message::Result,
     platform::{
         self, Instant, lock, random_u64, seed_thread,
         simulated::{Blocking, Network, Process, Route, World},
-        sleep, timeout,
+        sleep,
+        text::OneLine,
+        timeout,
     },
-    status::{OneLine, Result},
 };
 
 /// Runs a test on one thread, on virtual time and a simulated network, and returns its value.
@@ -304,7 +306,7 @@ impl Host {
     #[cfg(feature = "iroh")]
     #[doc(hidden)]
     #[must_use]
-    pub fn iroh_connector(&self) -> impl crate::dispatch::Connect<Peer = IrohPeer> + Clone + use<> {
+    pub fn iroh_connector(&self) -> impl crate::call::Connect<Peer = IrohPeer> + Clone + use<> {
         SimulatedConnector::new(self.process(), self.key().public(), None)
     }
 

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "grpc")]
 use std::future::ready;
+use std::sync::Arc;
 
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 use futures_util::FutureExt as _;
@@ -10,35 +11,62 @@ use futures_util::FutureExt as _;
 use super::grpc::{GrpcConnection, GrpcConnector};
 #[cfg(feature = "iroh")]
 use super::iroh::IrohConnection;
-#[cfg(all(feature = "iroh", feature = "testing"))]
-use super::iroh::SimulatedLink;
-#[cfg(all(feature = "iroh", feature = "testing"))]
-use crate::link::Connection;
-use crate::{
-    call::{Codec, Request, Response},
-    connection::{ChannelState, Destination},
-    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
-    method::ServiceDescriptor,
-    status::{Result, Status},
-};
 #[cfg(feature = "grpc")]
-use crate::{dispatch::Connect as _, peers::ServerId};
+use crate::{call::Connect as _, server::peers::ServerId};
+use crate::{
+    call::{
+        BoxFuture, Channel, Dispatch, Request, Response, Terminal,
+        connection::{ChannelState, Destination},
+    },
+    message::{Codec, Result, ServiceDescriptor, Status},
+};
 
 #[derive(Clone)]
 pub(crate) enum Member {
     #[cfg(feature = "iroh")]
     Iroh(IrohConnection),
-    #[cfg(all(feature = "iroh", feature = "testing"))]
-    Simulated(Connection<SimulatedLink>),
     /// With the identity that the client assumes for a server that does not name itself.
     #[cfg(feature = "grpc")]
     Grpc(GrpcConnection, Option<ServerId>),
-    /// The server is the one that makes the calls.
     #[cfg_attr(
         not(feature = "iroh"),
         allow(dead_code, reason = "a server knows itself by its key")
     )]
-    Memory(Channel),
+    InProcess(Arc<dyn InProcess>),
+}
+
+/// A connection that uses no real network: that of a server to itself, or one in a simulation.
+pub(crate) trait InProcess: Terminal + Send + Sync {
+    fn call(&self, request: Request) -> BoxFuture<'_, Result<Response>>;
+
+    /// Waits until new calls should use another connection.
+    fn unfit(&self) -> BoxFuture<'_, Status>;
+
+    fn max_calls(&self) -> usize {
+        usize::MAX
+    }
+
+    fn is_silent(&self) -> bool {
+        false
+    }
+}
+
+impl InProcess for Channel {
+    fn call(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
+        self.dispatch_boxed(request)
+    }
+
+    fn unfit(&self) -> BoxFuture<'_, Status> {
+        Box::pin(async {
+            let mut states = self.states();
+            while states
+                .next()
+                .await
+                .is_some_and(|state| state.is_connected())
+            {}
+            Status::unavailable("the server has closed its connection to itself")
+        })
+    }
 }
 
 macro_rules! forward {
@@ -46,11 +74,9 @@ macro_rules! forward {
         match $member {
             #[cfg(feature = "iroh")]
             Self::Iroh(connection) => connection.$($call)*,
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Self::Simulated(connection) => connection.$($call)*,
             #[cfg(feature = "grpc")]
             Self::Grpc(connection, _) => connection.$($call)*,
-            Self::Memory(channel) => channel.$($call)*,
+            Self::InProcess(connection) => connection.$($call)*,
         }
     };
 }
@@ -61,19 +87,9 @@ impl Member {
         match self {
             #[cfg(feature = "iroh")]
             Self::Iroh(connection) => connection.unfit().await,
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Self::Simulated(connection) => connection.unfit().await,
             #[cfg(feature = "grpc")]
             Self::Grpc(connection, _) => GrpcConnector::closed(connection).await,
-            Self::Memory(channel) => {
-                let mut states = channel.states();
-                while states
-                    .next()
-                    .await
-                    .is_some_and(|state| state.is_connected())
-                {}
-                Status::unavailable("the server has closed its connection to itself")
-            }
+            Self::InProcess(connection) => connection.unfit().await,
         }
     }
 
@@ -81,11 +97,9 @@ impl Member {
         match self {
             #[cfg(feature = "iroh")]
             Self::Iroh(connection) => connection.max_calls(),
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Self::Simulated(connection) => connection.max_calls(),
             #[cfg(feature = "grpc")]
             Self::Grpc(connection, _) => GrpcConnector::max_calls(connection),
-            Self::Memory(_) => usize::MAX,
+            Self::InProcess(connection) => connection.max_calls(),
         }
     }
 
@@ -93,25 +107,30 @@ impl Member {
         match self {
             #[cfg(feature = "iroh")]
             Self::Iroh(connection) => connection.is_silent(),
-            #[cfg(all(feature = "iroh", feature = "testing"))]
-            Self::Simulated(connection) => connection.is_silent(),
-            _ => false,
+            #[cfg(feature = "grpc")]
+            Self::Grpc(..) => false,
+            Self::InProcess(connection) => connection.is_silent(),
         }
     }
 
     /// Makes a call that is rare, or that is not on a real network.
     fn dispatch_rare(&self, request: Request) -> BoxFuture<'_, Result<Response>> {
-        #[cfg(feature = "grpc")]
-        if let Self::Grpc(connection, identity) = self {
-            if !connection.carries(request.codec) {
-                // This member has joined the group after the call was encoded.
-                return Box::pin(ready(Err(Status::wrong_codec(request.method.path()))));
+        match self {
+            #[cfg(feature = "iroh")]
+            Self::Iroh(connection) => connection.dispatch_boxed(request),
+            // This member has joined the group after the call was encoded.
+            #[cfg(feature = "grpc")]
+            Self::Grpc(connection, _) if !connection.carries(request.codec) => {
+                Box::pin(ready(Err(Status::wrong_codec(request.method.path()))))
             }
-            return ServerId::answer(identity.as_ref(), request, |request| {
-                connection.dispatch_boxed(request)
-            });
+            #[cfg(feature = "grpc")]
+            Self::Grpc(connection, identity) => {
+                ServerId::answer(identity.as_ref(), request, |request| {
+                    connection.dispatch_boxed(request)
+                })
+            }
+            Self::InProcess(connection) => connection.call(request),
         }
-        forward!(self.dispatch_boxed(request))
     }
 
     fn dispatch_without_iroh(

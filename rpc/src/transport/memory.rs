@@ -12,19 +12,20 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::call::{Amount, Part};
-use crate::oneway::{Delivery, Permits, Sequencer};
-use crate::{call::check_metadata, connection::Destination};
+use super::oneway::Permits;
 use crate::{
     call::{
-        Arrival, Body, BodyGuard, BodyStream, Codec, Peer, Request, Response, SharedBody, lend,
+        Amount, Arrival, Body, BodyGuard, BodyStream, BoxFuture, Channel, Dispatch, Part, Peer,
+        Request, Response, SharedBody, Terminal, check_metadata,
+        connection::{ChannelState, Destination, NetworkPath},
+        lend,
+        oneway::{Delivery, Sequencer},
     },
-    connection::{ChannelState, NetworkPath},
-    dispatch::{BoxFuture, Channel, Dispatch, Terminal},
-    method::{MethodDescriptor, Priority, ServiceDescriptor},
-    peers::{ConnectedPeers, Offer, Presence, Revocable, Session},
-    server::Router,
-    status::{Result, Status},
+    message::{Codec, MethodDescriptor, Priority, Result, ServiceDescriptor, Status},
+    server::{
+        Router,
+        peers::{ConnectedPeers, Offer, Presence, Revocable, Session},
+    },
 };
 
 /// Transport within a process. Calls `inner`, typically a [`Router`](crate::Router), without a network.
@@ -96,7 +97,7 @@ struct Connection {
 impl<D: Dispatch> Memory<D> {
     /// Creates a transport that calls `inner`. Messages are encoded in postcard if both sides have the same schema.
     pub fn new(inner: D) -> Self {
-        crate::oneway::notice_thread();
+        crate::call::oneway::notice_thread();
         Self::connect(
             Arc::new(inner),
             Codec::Postcard,
@@ -271,8 +272,8 @@ impl<D: Dispatch> Memory<D> {
             request.sizes = self.inner.terminal().size_limits();
             let sequencer = &self.way.sequencers[usize::from(request.priority.number())];
             let guard = sequencer.get_or_init(Sequencer::default).join();
-            Delivery::on_sent(&request)();
-            request.state.rare_mut().slot = Some(Arc::clone(&guard.0) as _);
+            Delivery::on_sent(request.state.delivery())();
+            request.state.rare_mut().oneway.slot = Some(Arc::clone(&guard.0));
             let call = self.revocably(request, |request| self.inner.dispatch_boxed(request));
             guard.0.in_order(pin!(call)).await
         };

@@ -2,31 +2,22 @@
 //!
 //! Dialling and accepting are separate traits, so that the linker removes the server from clients.
 
-#[cfg(feature = "testing")]
-use std::{io, net::SocketAddr, sync::Mutex};
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-#[cfg(feature = "testing")]
-use super::iroh::{EndpointId, SimulatedConnector};
 use sync_wrapper::SyncFuture;
 
 use super::{
     iroh::{
-        Endpoint, EndpointAddr, EndpointHandle, IrohConnector, IrohPeer, IrohServer,
-        LivenessConfig, NetworkConfig, Offer,
+        Endpoint, EndpointAddr, EndpointHandle, IrohConnector, IrohPeer, IrohServer, NetworkConfig,
+        Offer,
     },
     member::Member,
 };
-#[cfg(feature = "testing")]
-use crate::platform::{
-    lock,
-    simulated::{Listening, Process, Protocol},
-    spawn,
-};
+use crate::transport::link::LivenessConfig;
 use crate::{
-    dispatch::{BoxFuture, Connect as _},
+    call::{BoxFuture, Connect as _},
+    message::Result,
     platform::bound_sockets,
-    status::Result,
 };
 
 /// Closes a port when it is awaited.
@@ -97,67 +88,5 @@ impl Port for SystemPort {
         Box::pin(SyncFuture::new(async move {
             handle.shutdown(Duration::ZERO).await
         }))
-    }
-}
-
-#[cfg(feature = "testing")]
-impl Dial for SimulatedConnector {
-    fn dial<'a>(&'a self, peer: &'a IrohPeer) -> BoxFuture<'a, Result<Member>> {
-        Box::pin(async { self.connect(peer).await.map(Member::Simulated) })
-    }
-
-    fn with(&self, liveness: Option<LivenessConfig>, offer: Option<Offer>) -> Arc<dyn Dial> {
-        Arc::new(Self {
-            liveness: liveness.unwrap_or(self.liveness),
-            offer,
-            ..self.clone()
-        })
-    }
-}
-
-/// A port of a simulated host.
-#[cfg(feature = "testing")]
-pub(crate) struct SimulatedPort {
-    process: Arc<Process>,
-    key: EndpointId,
-    address: SocketAddr,
-    listening: Mutex<Option<Listening>>,
-}
-
-#[cfg(feature = "testing")]
-impl SimulatedPort {
-    pub(crate) fn open(process: Arc<Process>, port: u16, key: EndpointId) -> io::Result<Self> {
-        let listening = process.listen(Protocol::Quic, port, *key.as_bytes())?;
-        Ok(Self {
-            process,
-            key,
-            address: listening.address,
-            listening: Mutex::new(Some(listening)),
-        })
-    }
-}
-
-#[cfg(feature = "testing")]
-impl Port for SimulatedPort {
-    fn endpoint(&self) -> Option<&Endpoint> {
-        None
-    }
-
-    fn address(&self, _: Option<&NetworkConfig>) -> EndpointAddr {
-        EndpointAddr::new(self.key).with_ip_addr(self.address)
-    }
-
-    fn dialler(&self, network: Option<&NetworkConfig>) -> Arc<dyn Dial> {
-        Arc::new(SimulatedConnector::new(
-            Arc::clone(&self.process),
-            self.key,
-            network,
-        ))
-    }
-
-    fn accept(&self, server: IrohServer) -> ClosePort {
-        let listening = lock(&self.listening).take().expect("a port has one server");
-        let accepting = spawn(server.accept_simulated(listening));
-        Box::pin(async { drop(accepting.await) })
     }
 }

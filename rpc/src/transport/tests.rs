@@ -11,15 +11,16 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-use super::memory::{Memory, cancellable};
+use super::{
+    memory::{Memory, cancellable},
+    oneway::MAX_ONEWAY_IN_FLIGHT,
+};
 use crate::{
     CallOptions, Channel, Code, Dispatch, Priority, ResponseMetadata, Result, Status, Streaming,
-    call::{Amount, Body, BodyStream, Codec, Part, Request, Response},
+    call::{Amount, Body, BodyStream, Part, Request, Response, Terminal},
     client::Client,
-    dispatch::Terminal,
     fixture::*,
-    method::{MAX_MESSAGE_BYTES, MethodDescriptor, ServiceDescriptor},
-    oneway::MAX_ONEWAY_IN_FLIGHT,
+    message::{Codec, MAX_MESSAGE_BYTES, MethodDescriptor, ServiceDescriptor},
 };
 
 fn check(status: &Status, code: Code, says: &str) {
@@ -436,7 +437,7 @@ async fn oneway_calls_are_done_when_queued_and_wait_when_there_are_too_many() {
 #[tokio::test(start_paused = true)]
 async fn oneway_calls_are_dropped_while_no_handler_ends() {
     let (client, echo) = in_memory();
-    let (before, began) = (crate::observe::oneway_dropped_total(), Instant::now());
+    let (before, began) = (crate::call::observe::oneway_dropped_total(), Instant::now());
     let limited = client.with(Duration::from_secs(60));
     for _ in 0..MAX_ONEWAY_IN_FLIGHT + 3 {
         limited.oneway(method(NOTE), Text::from("hang")).await;
@@ -446,7 +447,7 @@ async fn oneway_calls_are_dropped_while_no_handler_ends() {
         Duration::from_secs(5),
         "only one call waits"
     );
-    assert!(crate::observe::oneway_dropped_total() >= before + 3);
+    assert!(crate::call::observe::oneway_dropped_total() >= before + 3);
     let status = client.flush().await.unwrap_err();
     assert!(
         status.message().starts_with("1027 one-way calls failed"),

@@ -1,6 +1,7 @@
 //! Generated scenarios in the deterministic simulation. `docs/CONNECTIONS.md` lists the invariants.
 //!
-//! `SEEDS=0..100000` selects other seeds, and `SEEDS=7` prints the timeline of one. `KEEP_GOING=20` stops only after 20 failures.
+//! The default seeds run each trial four times, and `tests/extended` runs 2500 more. `SEEDS=0..100000` selects other seeds,
+//! and `SEEDS=7` prints the timeline of one. `KEEP_GOING=20` stops only after 20 failures.
 #![allow(
     clippy::unwrap_used,
     unreachable_pub,
@@ -118,7 +119,7 @@ fn run(seed: u64) -> (String, Vec<String>) {
 }
 
 fn seeds() -> Range<u64> {
-    let text = env::var("SEEDS").unwrap_or_else(|_| "0..2700".to_owned());
+    let text = env::var("SEEDS").unwrap_or_else(|_| "0..200".to_owned());
     let number = |it: &str| {
         it.parse()
             .expect("SEEDS is a number, or a range such as 0..100")

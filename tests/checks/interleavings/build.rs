@@ -5,12 +5,12 @@ use std::{env, error::Error, fs, path::Path};
 
 fn main() -> Result<(), Box<dyn Error>> {
     for source in [
-        "rpc/src/call/reroute.rs",
-        "rpc/src/link/client/reserve.rs",
-        "rpc/src/link/lane/outbox.rs",
-        "rpc/src/link/lane/shared_pump.rs",
-        "rpc/src/text/log_limiter.rs",
-        "rpc/src/admission/call_limiter.rs",
+        "rpc/src/call/state/reroute.rs",
+        "rpc/src/transport/link/client/reserve.rs",
+        "rpc/src/transport/link/lane/outbox.rs",
+        "rpc/src/transport/link/lane/shared_pump.rs",
+        "rpc/src/platform/text/log_limiter.rs",
+        "rpc/src/server/admission/call_limiter.rs",
         "rpc/src/server/runners.rs",
         "rpc/src/transport/grpc/server/unsent.rs",
         "services/src/auth/changes.rs",

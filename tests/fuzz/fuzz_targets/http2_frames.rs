@@ -4,9 +4,9 @@
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
-#[path = "../../../rpc/src/transport/grpc/socket/forward_write.rs"]
+#[path = "../../../rpc/src/transport/stream/forward_write.rs"]
 mod forward_write;
-#[path = "../../../rpc/src/transport/grpc/http2/frame_scanner.rs"]
+#[path = "../../../rpc/src/transport/stream/frame_scanner.rs"]
 mod frame_scanner;
 #[path = "../../../rpc/src/transport/grpc/socket/path_authority.rs"]
 mod path_authority;
@@ -16,12 +16,8 @@ mod support;
 
 /// The path under which the included files import the scanner.
 mod transport {
-    pub mod grpc {
-        pub(crate) use crate::frame_scanner as http2;
-
-        pub mod config {
-            pub const MAX_FRAME_BYTES: u32 = 65 * 1024;
-        }
+    pub mod stream {
+        pub(crate) use crate::{forward_write::forward_write, frame_scanner::*};
     }
 }
 

@@ -28,7 +28,7 @@ mod host_names;
 mod proxy;
 #[path = "../../../node/src/quoted.rs"]
 mod quoted;
-#[path = "../../../rpc/src/discovery/services.rs"]
+#[path = "../../../rpc/src/setup/discovery/services.rs"]
 mod services;
 #[path = "../../../cli/src/size.rs"]
 mod size;

@@ -1,4 +1,4 @@
-//! Checks that must pass for any bytes from a peer, with one function for each fuzz target. `tests/framework/calls/message/corpus.rs` runs the same functions on the
+//! Checks that must pass for any bytes from a peer, with one function for each fuzz target. `tests/framework/message/corpus.rs` runs the same functions on the
 //! checked-in corpora.
 
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Checks for arbitrary input from peers, and seeds for fuzzers. The crate does not depend on a fuzzer, so `tests/framework/calls/message/corpus.rs` can run the
+//! Checks for arbitrary input from peers, and seeds for fuzzers. The crate does not depend on a fuzzer, so `tests/framework/message/corpus.rs` can run the
 //! checks as well.
 
 pub mod checks;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::total::{Allowance, Demand, Kind};
-use crate::status::Result;
+use crate::message::Result;
 
 /// An amount of memory that can change, and that is returned when this value is dropped.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl Drop for Charge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::{Standing, memory::Total};
+    use crate::call::{identity::Standing, memory::Total};
 
     const MIB: usize = 1 << 20;
 

@@ -4,8 +4,8 @@ use std::{cell::RefCell, mem::DropGuard};
 
 use super::charge::Charge;
 use crate::{
-    proto::{set_reserve, take_excess},
-    status::Result,
+    encoding::{set_reserve, take_excess},
+    message::Result,
 };
 
 /// Holds the memory that a decoded value needs beyond the length of its message, which is charged already.

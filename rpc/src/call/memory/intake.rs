@@ -9,10 +9,8 @@ use bytes::Bytes;
 
 use super::charge::Charge;
 use crate::{
-    method::MethodDescriptor,
+    message::{MethodDescriptor, Result, Status, limits::BATCH_BYTES},
     platform::lock,
-    status::{Result, Status},
-    wire::limits::BATCH_BYTES,
 };
 
 /// The memory that a call holds until it ends.

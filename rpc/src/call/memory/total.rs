@@ -5,7 +5,11 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use crate::{call::Standing, method::MAX_MESSAGE_BYTES, platform::lock, status::Status};
+use crate::{
+    call::identity::Standing,
+    message::{MAX_MESSAGE_BYTES, Status},
+    platform::lock,
+};
 
 /// The limit of a server and its use.
 #[derive(Debug)]

@@ -4,7 +4,10 @@ use std::mem;
 
 use bytes::{Buf, Bytes};
 
-use crate::wire::{self, WireError, limits::BATCH_BYTES};
+use crate::message::{
+    length_prefix::{self, LengthError},
+    limits::BATCH_BYTES,
+};
 
 /// Encoded messages of one direction of a call that were ready at the same time. Passing them on together costs a fraction of passing them
 /// on one by one.
@@ -76,24 +79,24 @@ impl Batch {
     /// # Errors
     /// Fails if a length is malformed, exceeds the limit for messages, or exceeds the payload, and if several messages together exceed
     /// [`BATCH_BYTES`].
-    pub(crate) fn received(mut payload: Bytes) -> Result<Self, WireError> {
-        if let Some(message) = wire::only_message(&payload) {
+    pub(crate) fn received(mut payload: Bytes) -> Result<Self, LengthError> {
+        if let Some(message) = length_prefix::only_message(&payload) {
             payload.advance(payload.len() - message.len());
             return Ok(Self::one(payload));
         }
         let mut rest = &payload[..];
-        if wire::take_message(&mut rest)?.is_none() {
+        if length_prefix::take_message(&mut rest)?.is_none() {
             return Ok(Self::EMPTY);
         }
         // All messages share one buffer, which is kept in memory as long as any of them is. The limit bounds what a single small message
         // can keep.
         if payload.len() > BATCH_BYTES {
-            return Err(WireError::TooLarge {
+            return Err(LengthError::TooLarge {
                 bytes: payload.len(),
                 limit_bytes: BATCH_BYTES,
             });
         }
-        while wire::take_message(&mut rest)?.is_some() {}
+        while length_prefix::take_message(&mut rest)?.is_some() {}
         Ok(Self::of(Messages::Many(payload)))
     }
 
@@ -141,7 +144,9 @@ impl Batch {
     pub(crate) fn first(&self) -> Option<&[u8]> {
         match &self.messages {
             Messages::One(message) => Some(message),
-            Messages::Many(messages) => wire::take_message(&mut &messages[..]).ok().flatten(),
+            Messages::Many(messages) => length_prefix::take_message(&mut &messages[..])
+                .ok()
+                .flatten(),
             Messages::Prefixed(messages) => Some(split_prefixed(messages)?.0),
         }
     }
@@ -165,7 +170,7 @@ impl Batch {
             Messages::One(message) => message.len(),
             Messages::Many(messages) => {
                 let mut rest = &messages[..];
-                let message = wire::take_message(&mut rest).ok().flatten();
+                let message = length_prefix::take_message(&mut rest).ok().flatten();
                 let length = message.expect("all lengths were checked").len();
                 messages.advance(messages.len() - rest.len() - length);
                 length
@@ -255,7 +260,7 @@ mod tests {
     fn payload(messages: &[&[u8]]) -> Bytes {
         let mut out = bytes::BytesMut::new();
         for message in messages {
-            wire::put_length(message.len(), &mut out);
+            length_prefix::put_length(message.len(), &mut out);
             out.extend_from_slice(message);
         }
         out.freeze()
@@ -352,14 +357,14 @@ mod tests {
 
     #[test]
     fn malformed_lengths_are_rejected_before_a_message_is_read() {
-        let malformed = WireError::Malformed("message length");
+        let malformed = LengthError::Malformed;
         for bytes in [&[1, 0, 2, 0][..], &[0x80], &[0xff; 12], &[1, 0, 0x80]] {
             let payload = Bytes::copy_from_slice(bytes);
             assert_eq!(Batch::received(payload).unwrap_err(), malformed);
         }
         let large = Bytes::from_static(&[0xff, 0xff, 0xff, 0x7f]);
         let refused = Batch::received(large).unwrap_err();
-        assert!(matches!(refused, WireError::TooLarge { .. }));
+        assert!(matches!(refused, LengthError::TooLarge { .. }));
     }
 
     #[test]
@@ -371,6 +376,6 @@ mod tests {
         assert_eq!(fits.count(), 2);
         let refused = Batch::received(payload(&[&largest, b""])).unwrap_err();
         let (bytes, limit_bytes) = (BATCH_BYTES + 1, BATCH_BYTES);
-        assert_eq!(refused, WireError::TooLarge { bytes, limit_bytes });
+        assert_eq!(refused, LengthError::TooLarge { bytes, limit_bytes });
     }
 }

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 
 use super::batch::{Amount, Batch};
-use crate::{metadata::Metadata, status::Result};
+use crate::message::{Metadata, Result};
 
 /// Encoded messages of one direction of a call: none, one, or a stream that ends successfully or with a status.
 ///
@@ -123,7 +123,7 @@ impl Body {
 
     /// Creates a stream that consists of an error.
     #[cfg(feature = "grpc")]
-    pub(crate) fn failed(status: crate::status::Status) -> Self {
+    pub(crate) fn failed(status: crate::message::Status) -> Self {
         Self::from_fn(move |_, _| Poll::Ready(Err(status.clone())))
     }
 

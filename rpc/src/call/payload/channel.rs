@@ -15,7 +15,7 @@ use futures_core::Stream;
 use futures_util::task::AtomicWaker;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use crate::status::{Result, Status};
+use crate::message::{Result, Status};
 
 /// Feeds a [`Streaming`](crate::Streaming) from another task.
 ///

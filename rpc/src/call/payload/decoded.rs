@@ -10,11 +10,8 @@ use tokio::task::coop::poll_proceed;
 use super::{Batch, Body, encode::Decode};
 use crate::{
     call::{Charge, Decoding},
-    codec::Codec,
-    metadata::Metadata,
-    proto::Recipient,
-    size_limits::SizeLimits,
-    status::{Result, Status},
+    encoding::Recipient,
+    message::{Codec, Metadata, Result, SizeLimits, Status},
 };
 
 /// Number of items taken for one unit of the task's budget. The runtime intends one unit for one item; taking several items per unit costs

@@ -4,15 +4,14 @@ use std::cell::Cell;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::codec::Codec;
-use crate::size_limits::{METADATA_ADVICE, SizeLimits, message_advice};
 use crate::{
-    message::{Encode, Whole},
-    metadata::Metadata,
-    method::{AnyCoding, MethodDescriptor},
-    proto::{encoded_limit_bytes, limit_memory},
-    status::{Result, Status},
-    wire::{put_length, set_length},
+    encoding::{encoded_limit_bytes, limit_memory},
+    message::{
+        AnyCoding, Codec, Encode, METADATA_ADVICE, Metadata, MethodDescriptor, Result, SizeLimits,
+        Status, Whole,
+        length_prefix::{put_length, set_length},
+        message_advice,
+    },
 };
 
 /// Size of the buffer that each thread keeps for encoding small messages, in bytes.
@@ -332,9 +331,9 @@ fn too_much(metadata: &Metadata, sizes: SizeLimits, path: &str, owner: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::MAX_MESSAGE_BYTES;
     use crate::message::{MESSAGE, Message};
-    use crate::method::MAX_MESSAGE_BYTES;
-    use crate::{call::Batch, code::Code};
+    use crate::{call::Batch, message::Code};
 
     #[test]
     fn a_large_message_leaves_no_large_buffer() {

@@ -13,11 +13,12 @@ use tokio::task::coop::poll_proceed;
 
 use super::{Amount, Batch, Coding, Streaming, decoded::ITEMS_PER_UNIT, encode::SMALL_BYTES};
 use crate::{
-    call::error::CallError,
-    codec::Codec,
+    call::failure::CallError,
+    message::{
+        Codec, Result, Status,
+        limits::{BATCH_BYTES, MAX_LENGTH_PREFIX_BYTES},
+    },
     platform::Instant,
-    status::{Result, Status},
-    wire::limits::{BATCH_BYTES, MAX_LENGTH_PREFIX_BYTES},
 };
 
 /// Size at which a batch is full, in bytes. iroh's task sends this much in one turn, 20 packets, while the next batch is encoded.

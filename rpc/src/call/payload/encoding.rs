@@ -1,6 +1,6 @@
 //! [`Encoding`]: compression of messages, with a limit for the decompressed size.
 
-use crate::status::{Result, Status};
+use crate::message::{Result, Status};
 
 /// Choice of the sender for the next message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,7 +257,7 @@ mod codecs {
 #[cfg(feature = "compression")]
 mod tests {
     use super::*;
-    use crate::code::Code;
+    use crate::message::Code;
 
     #[test]
     fn messages_come_back_and_are_never_longer_than_allowed() {

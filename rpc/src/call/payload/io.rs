@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufRead, AsyncRead};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::Streaming;
-use crate::{call::CallError, status::Status};
+use crate::{call::failure::CallError, message::Status};
 
 impl<T: From<Bytes> + Into<Bytes> + Send + 'static, E: CallError> Streaming<T, E> {
     /// Creates a stream of `Bytes` or `Vec<u8>` that reads `reader` in parts of up to 256 KiB. An

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{batch::Batch, body::Body};
-use crate::{platform::has_workers, status::Result};
+use crate::{message::Result, platform::has_workers};
 
 impl Body {
     /// Returns the error of a stream that fails at once. Otherwise returns a body with the same items.

@@ -6,11 +6,9 @@ use futures_util::stream;
 
 use super::Streaming;
 use crate::{
-    backoff::Backoff,
-    call::CallError,
-    code::Code,
-    platform::{Instant, sleep},
-    status::{Result, Status},
+    call::failure::CallError,
+    message::{Code, Result, Status},
+    platform::{Backoff, Instant, sleep},
 };
 
 impl<T: Send + 'static, E: CallError> Streaming<T, E> {

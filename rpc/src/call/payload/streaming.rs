@@ -18,12 +18,9 @@ use super::{
 };
 use crate::{
     call::Charge,
-    codec::Codec,
-    metadata::Metadata,
+    encoding::Recipient,
+    message::{Codec, Metadata, Result, SizeLimits, Status},
     platform::spawn,
-    proto::Recipient,
-    size_limits::SizeLimits,
-    status::{Result, Status},
 };
 
 /// A stream of typed messages, used both as an argument and as a result of methods.

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Streaming, resume::Attempts};
 use crate::{
+    message::{Result, Status},
     platform::lock,
-    status::{Result, Status},
 };
 
 impl<T: Hash + Send + 'static> Streaming<T> {

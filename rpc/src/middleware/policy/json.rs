@@ -6,9 +6,8 @@ use serde_json::Value;
 
 use super::{layer::CallPolicy, method::MethodPolicy, unique_keys::UniqueKeys};
 use crate::{
-    code::Code,
-    status::{OneLine, Result, Status},
-    text::warn,
+    message::{Code, Result, Status},
+    platform::text::{OneLine, warn},
 };
 
 impl CallPolicy {
@@ -130,7 +129,7 @@ impl CallPolicy {
                 positive(longest)?,
                 multiplier.number("a number above zero", |it| it > 0.0)?,
             );
-        if policy.rule.codes == crate::retry::Codes::NONE {
+        if policy.rule.codes == crate::call::retry::Codes::NONE {
             return Err(codes.expected("at least one code, such as [\"UNAVAILABLE\"]"));
         }
         Ok(policy)

@@ -8,13 +8,13 @@ use std::{
 
 use super::method::MethodPolicy;
 use crate::{
-    call::{Request, Response, Wait},
-    dispatch::{Channel, Dispatch, Layer, LayerState},
-    method::ServiceDescriptor,
+    call::{
+        Channel, Dispatch, Layer, LayerState, Request, Response, Wait,
+        retry::{Retrying, Throttle, respond_early},
+    },
+    message::{Result, ServiceDescriptor, Status},
     middleware::deadline::{Deadline, Deadlined},
-    registry::Registry,
-    retry::{Retrying, Throttle, respond_early},
-    status::{Result, Status},
+    platform::Registry,
 };
 
 /// Layer of a client that sets deadlines, retries and hedging for services and methods.

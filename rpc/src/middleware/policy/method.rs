@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::{
-    backoff::Backoff,
-    code::Code,
-    retry::{Codes, Repeats, RetryRule},
+    call::retry::{Codes, Repeats, RetryRule},
+    message::Code,
+    platform::Backoff,
 };
 
 /// The deadline, and the retries or the hedging, of a method in a [`CallPolicy`](super::CallPolicy).

@@ -9,6 +9,7 @@ mod port;
 mod strays;
 mod stream;
 mod task;
+mod tcp;
 mod wire;
 mod world;
 
@@ -16,5 +17,6 @@ pub(crate) use blocking::Blocking;
 pub(crate) use port::{Listening, Network, Refused};
 pub(crate) use stream::{Reader, Writer};
 pub(crate) use task::{Handle, JoinSet, spawn, watched};
+pub(crate) use tcp::SimulatedTcp;
 pub(crate) use wire::{Ended, Protocol, Socket};
 pub(crate) use world::{Process, Route, World};

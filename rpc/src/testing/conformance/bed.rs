@@ -15,12 +15,9 @@ use super::{
 };
 use crate::{
     CallOptions, Context, Message, Router,
-    call::{Body, Request, Response},
-    codec::Codec,
-    dispatch::{Dispatch, Layer},
+    call::{Body, Dispatch, Layer, Request, Response},
+    message::{Codec, Result, Status, length_prefix::length_prefix_bytes},
     platform::lock,
-    status::{Result, Status},
-    wire::length_prefix_bytes,
 };
 
 /// A test case.

@@ -2,7 +2,10 @@
 
 use std::{any::Any, fmt, ops::RangeInclusive};
 
-use crate::{call::Peer, codec::Codec, dispatch::Channel};
+use crate::{
+    call::{Channel, Peer},
+    message::Codec,
+};
 
 /// A router that is served, and a client that is connected to it. Each case of the suite begins with this state.
 pub struct Connected {

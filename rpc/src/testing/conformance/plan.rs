@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::status::Status;
+use crate::message::Status;
 
 /// Metadata key of the number of the plan.
 pub(super) const PLAN: &str = "plan";

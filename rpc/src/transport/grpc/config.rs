@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::{
-    admission::{MinReserves, ServerLimits, Setting},
     call::Total,
-    link::MAX_SILENCE,
-    method::MAX_MESSAGE_BYTES,
+    message::MAX_MESSAGE_BYTES,
+    server::admission::{MinReserves, ServerLimits, Setting},
+    transport::link::MAX_SILENCE,
 };
 
 /// Flow-control window of a stream: maximum number of unread bytes that a peer may send on one stream.
@@ -56,10 +56,6 @@ pub(super) const MAX_RESPONSE_HEADER_BYTES: u32 = 128 * 1024;
 /// Default number of calls that may be in flight on a connection. Unread streams count as calls, so the limit is high enough that thousands
 /// of them do not block other calls.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
-
-/// Maximum size of a frame that is read. Large frames reduce the overhead of large messages. The usual chunk of a transfer, 64 KiB with the
-/// other fields of its message, fits into one frame, and is then not copied.
-pub(super) const MAX_FRAME_BYTES: u32 = 65 * 1024;
 
 /// Limits of a gRPC server.
 ///

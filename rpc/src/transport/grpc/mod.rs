@@ -66,7 +66,6 @@ mod client;
 mod config;
 mod http2;
 mod linked;
-mod local;
 mod protocol;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -79,21 +78,16 @@ mod tls;
 mod tonic_client;
 mod tonic_code;
 
-#[cfg(feature = "grpc-web")]
-pub use self::server::Origins;
+pub(crate) use self::server::{Place, bind};
 #[cfg(feature = "grpc-tls")]
 pub use self::tls::{ClientTls, ServerTls, key_link};
 pub use self::{
     client::{Grpc, GrpcConnection, GrpcConnector, GrpcPeer},
     config::{GrpcConfig, KeepAlive},
     protocol::{Compressing, Compression},
-    server::{GrpcHandle, GrpcServer, GrpcService, Listener, MountedServer},
+    server::{GrpcHandle, GrpcServer, GrpcService, MountedServer},
     tonic_code::TonicChannel,
 };
-pub(crate) use self::{
-    local::{LocalListener, LocalTarget, SingleConnection, socket_path, take_stdio},
-    server::{Place, bind},
-    socket::{ByteStream, byte_stream},
-};
-#[cfg(feature = "grpc-connect")]
-pub(crate) use server::Routes;
+pub use super::stream::Listener;
+#[cfg(feature = "grpc-web")]
+pub use super::web::Origins;

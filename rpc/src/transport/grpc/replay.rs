@@ -23,10 +23,9 @@ use super::{
 };
 use crate::{
     call::{Method, Peer},
-    metadata::Metadata,
+    message::{Metadata, Result, Status},
     platform::block_on,
     server::Router,
-    status::{Result, Status},
 };
 
 /// Reads the requests of a call whose body consists of the given chunks. Returns the requests and the result of the call. If `together` is

@@ -8,10 +8,9 @@ use std::{mem::DropGuard, sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 
 use crate::{
-    call::{Body, Compression, Request, Response},
-    dispatch::{Channel, Dispatch},
+    call::{Body, Channel, Compression, Dispatch, Request, Response},
+    message::Result,
     platform::{Handle, Instant, sleep_until},
-    status::Result,
 };
 
 pub(super) struct LikeTonic {
@@ -26,7 +25,7 @@ impl Dispatch for LikeTonic {
             it.requests.encoding().inspect(|it| own.choose(*it));
             Arc::new(own)
         });
-        request.state.rare_mut().keeps_sending = true;
+        request.state.rare_mut().streams.keeps_sending = true;
         // The call comes from a client of this program, unless another server has named its caller.
         if request.peer == crate::call::Peer::Unknown {
             request.state.arrival = None;

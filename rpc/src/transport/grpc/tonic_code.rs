@@ -18,10 +18,10 @@ use super::{
     tonic_client::LikeTonic,
 };
 use crate::{
-    dispatch::Channel,
-    relay::Relay,
+    call::Channel,
+    message::{Status, causes},
+    middleware::relay::Relay,
     server::Router,
-    status::{Status, causes},
 };
 
 impl Router {

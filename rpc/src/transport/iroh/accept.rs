@@ -33,17 +33,18 @@ use super::{
     turns::Turns,
 };
 use crate::{
-    admission::{
-        Admission, Caller, ClientGroup, Full, PendingConnections, Permit, Refusal, ServerLimits,
-        Setting,
+    call::{GRACE, Peer, Shutdown, Standing, connection::Phase},
+    message::Status,
+    platform::{Instant, JoinSet, after, sleep_until, spawn, text::OneLine, timeout},
+    server::{
+        Router,
+        admission::{
+            Admission, Caller, ClientGroup, Full, PendingConnections, Permit, Refusal,
+            ServerLimits, Setting,
+        },
+        peers::Presence,
     },
-    call::{GRACE, Peer, Shutdown, Standing},
-    connection::Phase,
-    link::{self, CloseCode, FirstStream, Limits, Peaks, ServedPeer, Services},
-    peers::Presence,
-    platform::{Instant, JoinSet, after, sleep_until, spawn, timeout},
-    server::Router,
-    status::{OneLine, Status},
+    transport::link::{self, CloseCode, FirstStream, Limits, Peaks, ServedPeer, Services},
 };
 
 /// Limits of a server on iroh. See [`Limits`] for the limits of each connection.
@@ -348,7 +349,11 @@ impl IrohServer {
 
     /// Checks once that the rule does not admit everyone by mistake.
     fn check_rule(&self) -> Result<(), Status> {
-        let check = || self.0.router.check_rule(crate::peers::unknown_key());
+        let check = || {
+            self.0
+                .router
+                .check_rule(crate::server::peers::unknown_key())
+        };
         self.0.rule.get_or_init(check).clone()
     }
 

@@ -12,8 +12,8 @@ use iroh::{
 
 use super::congestion::cubic;
 use crate::{
-    link::{DEFAULT_MAX_CALLS, MAX_SILENCE},
     platform::without_public_dns,
+    transport::link::{DEFAULT_MAX_CALLS, MAX_SILENCE},
 };
 
 /// Name of the protocol in the QUIC handshake.
@@ -34,7 +34,7 @@ pub const ROAMING_TIMEOUT: Duration = MAX_SILENCE;
 
 /// Interval of keep-alive packets on an idle connection. At most a third of [`IDLE_TIMEOUT`], so that one or two lost packets do not
 /// make the peer suspect.
-pub const KEEP_ALIVE: Duration = crate::link::KEEP_ALIVE;
+pub const KEEP_ALIVE: Duration = crate::transport::link::KEEP_ALIVE;
 
 /// Number of bytes that a peer may send on a stream ahead of the reader.
 ///

@@ -8,7 +8,6 @@ use iroh::{
     endpoint::{ConnectError, ConnectOptions, VarInt},
 };
 
-use super::port::{PROBES, is_closed};
 use super::{
     accept::IrohServer,
     config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
@@ -19,16 +18,15 @@ use super::{
     link::IrohLink,
     network::{NO_RELAY, NetworkConfig},
     peer::IrohPeer,
-    port::{is_local, is_own, is_refused},
+    port::{PROBES, is_closed, is_local, is_own, is_refused},
     quic::Quic as _,
     relays::is_rejection,
 };
 use crate::{
-    dispatch::Connect,
-    link::{CloseCode, Connection, Credential, LivenessConfig},
-    platform::{Instant, sleep, timeout},
-    status::{Result, Status},
-    text::no_answer,
+    call::Connect,
+    message::{Result, Status},
+    platform::{Instant, sleep, text::no_answer, timeout},
+    transport::link::{CloseCode, Connection, Credential, LivenessConfig},
 };
 
 /// Default time for dialling a peer. It is extended if the connection to a relay takes long.

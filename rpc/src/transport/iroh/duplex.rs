@@ -12,18 +12,18 @@ use tokio::sync::watch;
 
 use super::{outgoing::Outgoing, quic::Quic};
 use crate::{
-    call::{Request, Shutdown, Standing},
-    dispatch::{Channel, Layer as _},
-    link::{
+    call::{Channel, Layer as _, Request, Shutdown, Standing},
+    message::{SizeLimits, Status},
+    middleware::{Next, from_fn},
+    platform::{Handle, spawn},
+    server::{
+        Router,
+        peers::{ConnectedPeers, Presence},
+    },
+    transport::link::{
         self, CloseCode, Connection, Credential, Direction, Drain, FirstStream, Limits,
         LivenessConfig, Offering, Peaks, ServedPeer, Services,
     },
-    middleware::{Next, from_fn},
-    peers::{ConnectedPeers, Presence},
-    platform::{Handle, spawn},
-    server::Router,
-    size_limits::SizeLimits,
-    status::Status,
 };
 
 /// The settings of a client that apply to its offer.

@@ -7,7 +7,7 @@ use iroh::endpoint::{
     TransportErrorCode,
 };
 
-use crate::text::not_bound;
+use crate::platform::text::not_bound;
 
 /// Returns the reason why a peer could not be dialled.
 pub(super) fn explain_dial(error: &ConnectError) -> String {

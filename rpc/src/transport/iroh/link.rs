@@ -32,14 +32,13 @@ use super::{
     quic::{Quic, explain_end},
 };
 use crate::{
-    call::Peer,
-    connection::NetworkPath,
-    link::{
+    call::{Peer, connection::NetworkPath},
+    platform::{Handle, IS_BROWSER, Instant, lock, page_hidden, sleep, spawn, timeout},
+    server::peers::Traffic,
+    transport::link::{
         Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
         SendHalf, StreamCode,
     },
-    peers::Traffic,
-    platform::{Handle, IS_BROWSER, Instant, lock, page_hidden, sleep, spawn, timeout},
 };
 
 /// Time for which the endpoint of a closed connection is kept alive, so that the close frame is sent.

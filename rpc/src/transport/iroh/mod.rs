@@ -32,7 +32,7 @@ mod quic;
 mod quotas;
 mod relays;
 #[cfg(feature = "testing")]
-mod simulated;
+pub(crate) mod simulated;
 mod ticket;
 mod token;
 mod turns;
@@ -52,11 +52,9 @@ pub(crate) use self::{
     handle::EndpointHandle,
     ticket::{KeySource, replace_stored},
 };
-pub use crate::link::{client::LivenessConfig, server::Limits};
+pub use crate::transport::link::{client::LivenessConfig, server::Limits};
 pub(crate) use iroh::endpoint::Builder;
 pub use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayUrl, SecretKey, TransportAddr, address_lookup,
     endpoint::presets,
 };
-#[cfg(feature = "testing")]
-pub(crate) use simulated::{SimulatedConnector, SimulatedLink};

@@ -17,12 +17,12 @@ use super::{
     token::{self, Tokens},
 };
 use crate::{
-    credentials,
-    link::LivenessConfig,
-    platform::Proxy,
-    platform::{IS_BROWSER, LookupStream, system_roots, without_public_dns, without_sockets},
-    status::{Result, Status},
-    text::warn,
+    message::{Result, Status},
+    platform::{
+        IS_BROWSER, LookupStream, Proxy, system_roots, text::warn, without_public_dns,
+        without_sockets,
+    },
+    transport::{credentials, link::LivenessConfig},
 };
 
 /// Settings for networks with NAT, distance and loss. Pass them to `serve(..).network(..)` or

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use crate::{
-    call::{Request, Response, observe},
-    dispatch::{Channel, Dispatch},
-    peers::Activity,
-    status::Result,
+    call::{Channel, Dispatch, Request, Response, with_observer},
+    message::Result,
+    server::peers::Activity,
 };
 
 pub(super) struct Outgoing<D> {
@@ -28,7 +27,7 @@ impl<D: Dispatch> Dispatch for Outgoing<D> {
         let listed = self
             .activity
             .begin(request.method.clone(), request.deadline, true);
-        observe(listed, None, || self.inner.dispatch(request))
+        with_observer(listed, None, || self.inner.dispatch(request))
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {

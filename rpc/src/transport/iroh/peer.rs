@@ -8,8 +8,9 @@ use iroh_tickets::{Ticket as _, endpoint::EndpointTicket};
 
 use super::token::without_tokens;
 use crate::{
-    link::Secret,
-    status::{Result, Status, without_secrets},
+    message::{Result, Status},
+    platform::text::without_secrets,
+    transport::link::Secret,
 };
 
 /// Address of a peer: its key, optionally with network addresses and the secret of its ticket. The key alone is sufficient if an address

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::{
-    link::{Broken, CloseCode, Link},
-    peers::Traffic,
+    server::peers::Traffic,
+    transport::link::{Broken, CloseCode, Link},
 };
 
 /// A connection that can carry calls in both directions.

@@ -1,6 +1,6 @@
 //! Defaults of the limits that all peers of a server share.
 
-use crate::{admission::MinReserves, method::MAX_MESSAGE_BYTES};
+use crate::{message::MAX_MESSAGE_BYTES, server::admission::MinReserves};
 
 /// Default limit for the calls in flight over all connections of a server.
 pub(super) const MAX_CALLS: usize = 262_144;

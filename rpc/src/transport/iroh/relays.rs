@@ -15,10 +15,12 @@ use tokio::sync::oneshot;
 
 use super::{config::ALPN, network::NetworkConfig, token::without_token};
 use crate::{
-    platform::Proxy,
-    platform::{IS_BROWSER, Instant, is_dns_error, relay_client, sendable, sleep, spawn, timeout},
-    status::{OneLine, Result, Status},
-    text::warn,
+    message::{Result, Status},
+    platform::{
+        IS_BROWSER, Instant, Proxy, is_dns_error, relay_client, sendable, sleep, spawn,
+        text::{OneLine, warn},
+        timeout,
+    },
 };
 
 /// Maximum time for which a starting server waits for a relay.

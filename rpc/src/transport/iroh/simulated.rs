@@ -28,23 +28,22 @@ use super::{
     quic::{Quic, explain_end},
 };
 use crate::{
-    call::Peer,
-    connection::NetworkPath,
-    dispatch::Connect,
-    link::{
-        Broken, CloseCode, Connection, DEFAULT_MAX_CALLS, Link, LivenessConfig, Packets, RecvHalf,
-        SendHalf, StreamCode,
-    },
-    peers::Traffic,
+    call::{Connect, Peer, connection::NetworkPath},
+    message::{Result, Status},
     platform::{
         Instant,
         simulated::{
             Ended, Listening, Network, Process, Protocol, Reader, Refused, Socket, Writer,
         },
-        sleep, spawn, timeout,
+        sleep, spawn,
+        text::no_answer,
+        timeout,
     },
-    status::{Result, Status},
-    text::no_answer,
+    server::peers::Traffic,
+    transport::link::{
+        Broken, CloseCode, Connection, DEFAULT_MAX_CALLS, Link, LivenessConfig, Packets, RecvHalf,
+        SendHalf, StreamCode,
+    },
 };
 
 /// Dials peers with the timeouts of [`IrohConnector`](super::IrohConnector).
@@ -74,7 +73,7 @@ impl Connect for SimulatedConnector {
         link.socket()
             .set_timeout(self.liveness.timeout.max(ROAMING_TIMEOUT));
         let link = link.kept_alive(self.liveness.keep_alive());
-        let credential = crate::link::Credential::new(&link, peer.secret).await;
+        let credential = crate::transport::link::Credential::new(&link, peer.secret).await;
         let connection = {
             let _entered = self.process.enter();
             let Some(offer) = &self.offer else {

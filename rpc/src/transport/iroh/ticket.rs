@@ -15,11 +15,11 @@ use tokio::sync::watch;
 
 use super::{peer::IrohPeer, quic::Quic};
 use crate::{
-    link::{FirstStream, REFUSED_CODE, Secret},
+    message::{Result, Status},
     middleware::{Authorize, Caller},
     platform::{StateFile, key_file, timeout},
     server::Router,
-    status::{Result, Status},
+    transport::link::{FirstStream, REFUSED_CODE, Secret},
 };
 
 /// The key of a server, and how long it lasts.
@@ -135,7 +135,7 @@ impl Tickets {
                 "the ticket is not valid: the server has replaced it; ask its owner for the current one",
             ),
             Ok(Some((None, _))) => Status::permission_denied(
-                "the server admits only clients with its ticket: connect with the whole text of `server.ticket()` and a client after 0.1.2, \
+                "the server admits only clients with its ticket: connect with the whole text of `server.ticket()`, \
                  or give the server a rule such as `Authorize`, or `.allow_everyone()`",
             ),
             Err(_) => Status::unavailable(format!(

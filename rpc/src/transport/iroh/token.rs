@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use iroh::{EndpointAddr, RelayUrl, TransportAddr};
 
-use crate::status::{Result, Status};
+use crate::message::{Result, Status};
 
 #[derive(Clone, Default)]
 pub(super) struct Tokens {

@@ -13,7 +13,7 @@ use self::{
     pump::{LaneEnd, Pump},
     shared_pump::SharedPump,
 };
-use crate::{check, link::budget::Budget, stand_ins::Inbox};
+use crate::{check, stand_ins::Inbox, transport::link::budget::Budget};
 
 checked!(outbox);
 checked!(shared_pump);

@@ -30,7 +30,7 @@ use shuttle::{
     Config, Runner,
     scheduler::{PctScheduler, RandomScheduler},
 };
-use stand_ins::{link, status};
+use stand_ins::message;
 
 /// The platform of the product, with several workers.
 mod platform {
@@ -49,7 +49,11 @@ mod platform {
     }
 }
 
-mod dispatch {
+mod transport {
+    pub(crate) use crate::stand_ins::link;
+}
+
+mod call {
     pub(crate) use futures_util::future::BoxFuture;
 }
 

@@ -37,7 +37,7 @@ impl Inbox {
     }
 }
 
-pub(crate) mod status {
+pub(crate) mod message {
     pub(crate) type Result<T> = std::result::Result<T, Status>;
 
     #[derive(Debug)]

@@ -13,7 +13,7 @@ use super::super::{
 };
 use crate::{
     CallOptions, Code, Context, Metadata, ResponseMetadata, Result, Status, Streaming,
-    status::Detail,
+    message::Detail,
 };
 
 /// Makes a call of each shape that fails before it has a response. Returns the statuses.

@@ -11,9 +11,9 @@ use super::super::{
 };
 use crate::{
     CallOptions, Code, Metadata, ResponseMetadata, Status, Streaming,
-    metadata::ENTRY_OVERHEAD_BYTES,
-    method::MAX_MESSAGE_BYTES,
-    wire::limits::{MAX_METADATA_BYTES, MAX_METADATA_ENTRIES},
+    message::{
+        ENTRY_OVERHEAD_BYTES, MAX_MESSAGE_BYTES, MAX_METADATA_BYTES, limits::MAX_METADATA_ENTRIES,
+    },
 };
 
 fn check_too_large(status: &Status) {

@@ -22,13 +22,10 @@ use http::{
 use http_body::Frame;
 use tokio::time::{self, Instant};
 
+use crate::call::Purpose;
 use crate::{
-    call::{Amount, Body, Compression, Method, Part, Request, Response},
-    codec::Codec,
-    dispatch::BoxFuture,
-    metadata::Metadata,
-    method::MethodDescriptor,
-    status::{Result, Status},
+    call::{Amount, Body, BoxFuture, Compression, Method, Part, Request, Response},
+    message::{Codec, Metadata, MethodDescriptor, Result, Status},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{
@@ -176,7 +173,7 @@ fn head(
             headers.insert(GRPC_TIMEOUT, value);
         }
     }
-    if request.state.rare().is_some_and(|rare| rare.is_probe) {
+    if request.state.purpose() == Purpose::Probe {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static("blixard-probe"));
     } else if let Some(encoding) = options.encoding(request) {
         headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding.name()));
@@ -503,11 +500,11 @@ impl<B: ReceivedBody, G> One<B, G> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::code::Code;
+    use crate::message::Code;
 
     fn pending(timeout: Option<Duration>) -> PendingCall {
         PendingCall {
-            limit_bytes: crate::method::MAX_MESSAGE_BYTES,
+            limit_bytes: crate::message::MAX_MESSAGE_BYTES,
             method: Method::Path("/a.B/C".into()),
             options: Arc::default(),
             deadline: timeout.map(|timeout| CallDeadline {

@@ -11,7 +11,7 @@ use std::sync::{
 
 use futures_util::{FutureExt as _, future::Shared};
 
-use crate::{dispatch::BoxFuture, platform::lock, transport::grpc::http2::MIN_UNSEEN_CANCELLED};
+use crate::{call::BoxFuture, platform::lock, transport::grpc::http2::MIN_UNSEEN_CANCELLED};
 
 /// The calls of a connection that were cancelled before their response began, and that the server may not have seen.
 #[derive(Default)]

@@ -17,12 +17,11 @@ use std::{
 
 use tokio::time::timeout;
 
+use crate::call::Purpose;
 use crate::{
     call::{Body, Method, Request, Response},
-    metadata::Metadata,
-    method::Priority,
+    message::{Metadata, Priority, Result, Status},
     platform::lock,
-    status::{Result, Status},
 };
 
 /// Services of one server whose refusals are believed. A proxy may route each service elsewhere.
@@ -61,7 +60,7 @@ pub(super) fn probe(method: &Method, metadata: Metadata, body: Body) -> Request 
     // A proxy may need the metadata to authorize or route the probe.
     probe.metadata = metadata;
     probe.priority = Priority::Critical;
-    probe.state.rare_mut().is_probe = true;
+    probe.state.rare_mut().purpose = Purpose::Probe;
     probe
 }
 

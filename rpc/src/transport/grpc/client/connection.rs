@@ -26,27 +26,25 @@ use super::{
     confirm::{Confirmed, probe},
     streams::Streams,
 };
-use crate::platform::{self, Handle};
 use crate::{
-    admission::{CallLimiter, LimiterPermit},
-    call::{Body, Method, Request, Reroute, Response},
-    codec::Codec,
-    connection::Destination,
-    connection::{ChannelState, NetworkPath},
-    connection::{Lifecycle, Phase},
-    dispatch::{Dispatch, Refused, Terminal},
-    metadata::{CONNECTION_REFUSED, Metadata},
-    method::{Priority, ServiceDescriptor},
-    oneway::Permits,
-    status::{Result, Status},
-    transport::grpc::{
-        config::KeepAlive,
-        http2::{
-            ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules, ReceiveBuffer,
-            SilenceMonitor, Windows, client_builder,
+    call::{
+        Body, Dispatch, Method, Refused, Request, Reroute, Response, Terminal,
+        connection::{ChannelState, Destination, Lifecycle, NetworkPath, Phase},
+    },
+    message::{CONNECTION_REFUSED, Codec, Metadata, Priority, Result, ServiceDescriptor, Status},
+    platform::{self, Handle},
+    server::admission::{CallLimiter, LimiterPermit},
+    transport::{
+        grpc::{
+            config::KeepAlive,
+            http2::{
+                ClientSocket, Gather, KeepAliveMonitor, LastTurn, Metered, PingRules,
+                ReceiveBuffer, SilenceMonitor, Windows, client_builder,
+            },
+            linked::{LinkedConnection, request_link},
+            tcp::Tcp,
         },
-        linked::{LinkedConnection, request_link},
-        tcp::Tcp,
+        oneway::Permits,
     },
 };
 

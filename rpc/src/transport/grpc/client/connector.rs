@@ -27,23 +27,20 @@ use super::{
     refusals::Refusals,
     tunnel,
 };
+use crate::platform::Process;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::{ClientTls, is_certificate_refusal};
 use crate::{
-    call::KeyId,
-    dispatch::{BoxFuture, Connect},
-    platform::Proxy,
-    status::{Result, Status, without_secrets},
-    text::no_answer,
-    transport::grpc::{
-        config::KeepAlive, http2::PingRules, local::LocalTarget, protocol::encoding::Encoding,
-        tcp::Tcp,
+    call::{BoxFuture, Connect, KeyId},
+    message::{Result, Status},
+    platform::{
+        Proxy,
+        text::{no_answer, without_secrets},
     },
-};
-#[cfg(feature = "testing")]
-use crate::{
-    platform::simulated::{Process, Protocol},
-    transport::grpc::tcp::SimulatedTcp,
+    transport::{
+        grpc::{config::KeepAlive, http2::PingRules, protocol::encoding::Encoding, tcp::Tcp},
+        local::LocalTarget,
+    },
 };
 
 /// Default time limit for opening a connection, including all handshakes.
@@ -75,7 +72,6 @@ pub struct GrpcConnector {
     options: Arc<MessageOptions>,
     refusals: Arc<Refusals<GrpcPeer>>,
     /// The host that dials, in a simulation.
-    #[cfg(feature = "testing")]
     process: Option<Arc<Process>>,
     #[cfg(feature = "grpc-tls")]
     tls: Option<ClientTls>,
@@ -102,14 +98,12 @@ impl GrpcConnector {
             origin: Origin::default(),
             options: Arc::new(options),
             refusals: Arc::default(),
-            #[cfg(feature = "testing")]
             process: Process::current(),
             #[cfg(feature = "grpc-tls")]
             tls: None,
         }
     }
 
-    #[cfg(feature = "testing")]
     pub(crate) fn on_host(self, process: Option<Arc<Process>>) -> Self {
         Self { process, ..self }
     }
@@ -334,7 +328,6 @@ impl GrpcConnector {
         if !peer.pins.is_empty() && !peer.is_tls() {
             return Err("a server proves its key (GrpcPeer::key) only with TLS; call it at an https address".into());
         }
-        #[cfg(feature = "testing")]
         if let Some(process) = &self.process
             && !peer.local.as_ref().is_some_and(LocalTarget::is_own_stream)
         {
@@ -346,12 +339,11 @@ impl GrpcConnector {
             let to = peer
                 .address
                 .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
-            let socket = process.connect(Protocol::Tcp, to, Default::default()).await;
-            let socket = socket.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
-            let (from, stream) = (socket.address(), SimulatedTcp::new(socket));
-            let settings = self.settings(peer, Some((from, to)), &stream);
-            let opened = GrpcConnection::open(stream, settings);
-            return Box::pin(Arc::clone(process).run(opened)).await;
+            return simulated!(process, {
+                let (stream, from) = process.connect_tcp(to).await?;
+                let settings = self.settings(peer, Some((from, to)), &stream);
+                Box::pin(Arc::clone(process).run(GrpcConnection::open(stream, settings))).await
+            });
         }
         if let Some(local) = &peer.local {
             let stream = local.open().await?;
@@ -370,7 +362,6 @@ impl GrpcConnector {
     }
 
     fn proxy(&self, peer: &GrpcPeer) -> Result<Option<Proxy>, String> {
-        #[cfg(feature = "testing")]
         if self.process.is_some() {
             return Ok(None);
         }
@@ -499,7 +490,6 @@ impl Connect for GrpcConnector {
         if !matches!(self.proxy(peer), Ok(None)) {
             return None;
         }
-        #[cfg(feature = "testing")]
         if let Some(process) = &self.process {
             let found = process
                 .resolve(peer.host(), peer.port())

@@ -6,9 +6,8 @@ use http::{HeaderValue, Uri, header::USER_AGENT, uri::Authority};
 
 use crate::{
     call::{HttpCaller, Request},
-    peers::Session,
-    platform::lock,
-    text::warn,
+    platform::{lock, text::warn},
+    server::peers::Session,
     transport::grpc::protocol::headers::{FORWARDED, GRPC_ACCEPT_ENCODING, encodings},
 };
 

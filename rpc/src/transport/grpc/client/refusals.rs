@@ -4,8 +4,7 @@ use std::{collections::HashMap, fmt::Display, hash::Hash, sync::Mutex, time::Dur
 
 use tokio::time::Instant;
 
-use crate::platform::lock;
-use crate::status::OneLine;
+use crate::platform::{lock, text::OneLine};
 
 /// Reasons why servers were not called, by server. Tasks that connect in the background report no errors, and the cause may be an attack, so
 /// that each reason is logged.

@@ -15,21 +15,22 @@ use sync_wrapper::SyncWrapper;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::call::{MessageOptions, Origin, PendingCall, encode_request};
-use crate::oneway::Delivery;
 use crate::{
-    call::{Request, Response},
+    call::{Request, Response, oneway::Delivery},
+    message::{METADATA_ADVICE, Result, Status},
     platform::Handle,
-    status::Result,
-    transport::grpc::{
-        http2::{Head, Pump, ReceiveBuffer, RecvBody},
-        protocol::{
-            Outbound,
-            headers::LINE,
-            status::{self, Sent},
+    transport::{
+        grpc::{
+            http2::{Head, Pump, ReceiveBuffer, RecvBody},
+            protocol::{
+                Outbound,
+                headers::LINE,
+                status::{self, Sent},
+            },
         },
+        link::wire::metadata_fits,
     },
 };
-use crate::{size_limits::METADATA_ADVICE, status::Status, wire::metadata_fits};
 
 /// The handle of `h2` that opens streams, with the settings of the calls. The connection stays open while a clone exists.
 #[derive(Clone)]
@@ -53,7 +54,9 @@ impl Streams {
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
         let keeps_sending = request.state.keeps_sending();
-        let mut on_sent = request.is_oneway().then(|| Delivery::on_sent(&request));
+        let mut on_sent = request
+            .is_oneway()
+            .then(|| Delivery::on_sent(request.state.delivery()));
         let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
         // Counts the call as cancelled, unless the call is answered.

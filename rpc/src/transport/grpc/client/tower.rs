@@ -20,16 +20,19 @@ use super::{
     hosted::Caller,
 };
 
-use crate::oneway::{Delivery, Permits};
 use crate::{
-    call::{Peer, Request, Response, SharedBody, lend},
-    connection::Destination,
-    dispatch::Dispatch,
-    status::Result,
-    transport::grpc::protocol::{
-        Cancelled, Outbound,
-        encoding::Encoding,
-        status::{self, Sent},
+    call::{
+        Dispatch, Peer, Request, Response, SharedBody, connection::Destination, lend,
+        oneway::Delivery,
+    },
+    message::Result,
+    transport::{
+        grpc::protocol::{
+            Cancelled, Outbound,
+            encoding::Encoding,
+            status::{self, Sent},
+        },
+        oneway::Permits,
     },
 };
 
@@ -124,7 +127,7 @@ where
 {
     async fn call(self, request: Request) -> Result<Response> {
         let (streams, reroute) = (request.body.is_stream(), request.attempt.reroute.clone());
-        let on_sent = Delivery::on_sent(&request);
+        let on_sent = Delivery::on_sent(request.state.delivery());
         let caller = self.is_in_process.then(|| Caller::of(&request));
         // The requests of a remote caller report its cancellation themselves.
         let keeps_sending =

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::frame_scanner::Seen;
-use crate::transport::grpc::config::STREAM_WINDOW_BYTES;
+use crate::transport::{grpc::config::STREAM_WINDOW_BYTES, stream::Seen};
 
 /// Counts the frames of a peer that cause work and carry little or nothing.
 #[derive(Debug, Default)]

@@ -9,7 +9,8 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{frame_scanner::HEADER_BYTES, receive_buffer::ReceiveBuffer, traffic::Meter};
+use super::{receive_buffer::ReceiveBuffer, traffic::Meter};
+use crate::transport::stream::HEADER_BYTES;
 
 /// A socket that measures its traffic. It stops reading while the streams must be buffered, or while `h2` might queue too much.
 #[derive(Debug)]

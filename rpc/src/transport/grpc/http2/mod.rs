@@ -1,7 +1,6 @@
 //! HTTP/2 connections of clients and servers: settings, flow control, buffering of unread streams, and keep-alive.
 
 mod flood;
-mod frame_scanner;
 mod gather;
 mod keep_alive;
 mod metered;
@@ -15,9 +14,6 @@ mod turn;
 mod windows;
 
 pub(super) use self::{
-    frame_scanner::{
-        CONTINUATION, DATA, FrameScanner, HEADER_BYTES, HEADERS, IGNORED, PREFACE, Piece,
-    },
     gather::Gather,
     keep_alive::{KeepAliveMonitor, PingRules},
     metered::Metered,

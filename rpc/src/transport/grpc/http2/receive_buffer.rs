@@ -27,8 +27,8 @@ use h2::{RecvStream, client::ResponseFuture};
 use super::traffic::{ClientSocket, Traffic, add};
 use crate::{
     call::{Allowance, Charge},
+    message::Status,
     platform::lock,
-    status::Status,
 };
 
 /// Number of received bytes after which the streams of the connection are buffered. A frame has at
@@ -45,8 +45,6 @@ pub(crate) struct ReceiveBuffer {
     arrived_bytes: AtomicUsize,
     /// Unread bytes on all streams when they were last buffered.
     held_bytes: AtomicUsize,
-    /// Whether the windows of the streams were ever reduced.
-    were_lowered: AtomicBool,
     traffic: Traffic,
     /// `None` on clients.
     memory: Option<Arc<Allowance>>,
@@ -119,11 +117,6 @@ impl ReceiveBuffer {
             refusal: None,
         }));
         register(&self.streams, &buffered);
-        // Must follow the push. `set_lowered` sets the flag before `reopen` locks the list of streams. So if `reopen` has missed this
-        // stream, its lock of the list came first, and the flag is visible here.
-        if self.were_lowered.load(Ordering::Relaxed) {
-            lock(&buffered).reopen();
-        }
         buffered
     }
 
@@ -152,19 +145,6 @@ impl ReceiveBuffer {
     /// Leaves the memory of further streams to the protocol that runs on them.
     pub(crate) fn stop_charging(&self) {
         self.is_uncharged.store(true, Ordering::Relaxed);
-    }
-
-    /// Records that the windows of the streams are being reduced.
-    pub(crate) fn set_lowered(&self) {
-        self.were_lowered.store(true, Ordering::Relaxed);
-    }
-
-    /// Makes `h2` check all streams for a window that is closed although the data was read. The module [`windows`](super::windows)
-    /// describes how this happens.
-    pub(crate) fn reopen(&self) {
-        for stream in lock(&self.streams).iter().filter_map(Weak::upgrade) {
-            lock(&stream).reopen();
-        }
     }
 
     /// Returns the number of unread bytes on all streams when they were last buffered.
@@ -318,12 +298,6 @@ impl BufferedStream {
             (self.chunks, self.small) = Default::default();
         }
         held_bytes
-    }
-
-    /// Makes `h2` check whether a WINDOW_UPDATE is due.
-    fn reopen(&mut self) {
-        // Fails only if the stream has ended.
-        let _ = self.stream.flow_control().release_capacity(0);
     }
 
     fn join(&mut self) {

@@ -16,9 +16,14 @@
 use std::time::Duration;
 
 use super::windows::{CLIENT_WINDOW_BYTES, server_window_bytes};
-use crate::size_limits::SizeLimits;
-use crate::transport::grpc::config::{
-    GrpcConfig, MAX_FRAME_BYTES, MAX_RESPONSE_HEADER_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+use crate::{
+    message::SizeLimits,
+    transport::{
+        grpc::config::{
+            GrpcConfig, MAX_RESPONSE_HEADER_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+        },
+        stream::MAX_FRAME_BYTES,
+    },
 };
 
 /// Number of reset streams that a connection remembers, unless `max_calls_per_connection` is

@@ -18,7 +18,7 @@ use super::{
     receive_buffer::{Discarded, Incoming, ReceiveBuffer},
     traffic::Traffic,
 };
-use crate::{platform::lock, status::causes};
+use crate::{message::causes, platform::lock};
 
 /// The incoming body of an HTTP/2 stream. Reading the body opens the peer's flow-control window.
 pub(crate) struct RecvBody {

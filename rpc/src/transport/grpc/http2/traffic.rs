@@ -15,11 +15,12 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use h2::Reason;
 
-use super::{
-    flood::FloodGuard,
-    frame_scanner::{FrameScanner, GoAway, Seen},
+use super::flood::FloodGuard;
+use crate::{
+    platform::lock,
+    server::peers,
+    transport::stream::{FrameScanner, GoAway, Seen},
 };
-use crate::{peers, platform::lock};
 
 /// Maximum number of streams whose frames are read while the peer does not read. For each of these streams, `h2` may have queued a
 /// RST_STREAM, without a limit of its own (RUSTSEC-2024-0003). Above this number, reading pauses until the peer reads.

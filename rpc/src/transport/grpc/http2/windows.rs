@@ -2,13 +2,6 @@
 //!
 //! All streams of a connection share its window, so unread streams could fill it and stop all other calls. While many bytes are unread, the
 //! connection is called crowded, and [`Windows`] reduces the window of each stream. There is then room for the maximum number of streams.
-//!
-//! # Reducing a window
-//!
-//! `h2` sends a WINDOW_UPDATE when the released bytes are at least half of the window that the peer still has. It checks this only when
-//! data is released. Suppose that the window shrinks when all data was read, but too few bytes were released for a WINDOW_UPDATE. The
-//! peer's window may then be negative. No further release would open the window, and the stream would stop for good. Therefore
-//! [`ReceiveBuffer::reopen`] makes `h2` check all streams as soon as the peer has acknowledged the smaller window.
 
 use std::task::Context;
 
@@ -53,8 +46,6 @@ pub(crate) struct Windows {
     crowded_bytes: usize,
     crowded_window_bytes: u32,
     is_crowded: bool,
-    /// Whether the peer may not have acknowledged the smaller window yet.
-    is_lowering: bool,
 }
 
 impl Windows {
@@ -73,7 +64,6 @@ impl Windows {
             crowded_bytes,
             crowded_window_bytes,
             is_crowded: false,
-            is_lowering: false,
         }
     }
 
@@ -86,22 +76,7 @@ impl Windows {
         cx: &Context<'_>,
         set: impl FnOnce(u32) -> bool,
     ) {
-        let has_set = if self.is_lowering {
-            // `h2` does not report the acknowledgement, but rejects further settings until it arrives.
-            let has_set = set(self.crowded_window_bytes);
-            if has_set {
-                self.is_lowering = false;
-                receive_buffer.reopen();
-            }
-            has_set
-        } else {
-            let has_set = self.choose(receive_buffer.held_bytes(), set);
-            if self.is_lowering {
-                receive_buffer.set_lowered();
-            }
-            has_set
-        };
-        if has_set {
+        if self.choose(receive_buffer.held_bytes(), set) {
             // `h2` sends the settings when it is polled again.
             cx.waker().wake_by_ref();
         }
@@ -128,7 +103,6 @@ impl Windows {
         }
         tracing::debug!(held_bytes, window_bytes, "changed the window of streams");
         self.is_crowded = is_crowded;
-        self.is_lowering = is_crowded;
         true
     }
 }
@@ -196,7 +170,11 @@ mod tests {
     }
 
     /// Accepts requests like a server. It does not read uploads to `/hold`, and reads and answers all others.
-    async fn serve(io: tokio::io::DuplexStream, receive_buffer: Arc<ReceiveBuffer>) {
+    async fn serve(
+        io: tokio::io::DuplexStream,
+        receive_buffer: Arc<ReceiveBuffer>,
+        mut windows: Windows,
+    ) {
         let config = GrpcConfig {
             max_calls_per_connection: 1024,
             ..GrpcConfig::default()
@@ -204,7 +182,6 @@ mod tests {
         let handshake = server_builder(&config, crate::SizeLimits::new())
             .handshake::<_, Bytes>(Metered::new(io, &receive_buffer));
         let mut h2 = handshake.await.unwrap();
-        let mut windows = Windows::server(config.max_calls_per_connection);
         let mut held = Vec::new();
         loop {
             let accepted = poll_fn(|cx| {
@@ -233,11 +210,49 @@ mod tests {
         }
     }
 
+    /// The reader has released too few bytes for a WINDOW_UPDATE, and more than the smaller window. No data can arrive that would make
+    /// `h2` check the stream again, so `h2` must open it when the window shrinks. It does so since 0.4.21.
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_that_was_read_continues_after_its_window_has_shrunk() {
+        let (near, far) = tokio::io::duplex(MIB as usize);
+        let windows = Windows::new(MIB as usize, CROWDED_STREAM_WINDOW_BYTES);
+        tokio::spawn(serve(far, Arc::default(), windows));
+        let (send, connection) = client_builder().handshake::<_, Bytes>(near).await.unwrap();
+        tokio::spawn(connection);
+        let upload = async |path: &str, bytes: u32| {
+            let request = Request::post(format!("http://localhost{path}")).body(());
+            let mut send = send.clone().ready().await.unwrap();
+            let (response, mut stream) = send.send_request(request.unwrap(), false).unwrap();
+            stream
+                .send_data(vec![7; bytes as usize].into(), false)
+                .unwrap();
+            // Paused time advances when both sides are idle.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            (response, stream)
+        };
+        let (response, mut read) = upload("/read", 100 * KIB).await;
+        let mut held = Vec::new();
+        for _ in 0..8 {
+            held.push(upload("/hold", STREAM_WINDOW_BYTES).await);
+        }
+        let (_, mut probe) = upload("/hold", 0).await;
+        probe.reserve_capacity(MIB as usize);
+        assert_eq!(probe.capacity(), CROWDED_STREAM_WINDOW_BYTES as usize);
+
+        read.send_data(vec![7; MIB as usize].into(), true).unwrap();
+        let answered = tokio::time::timeout(Duration::from_secs(60), response).await;
+        answered.expect("the stream has stalled").unwrap();
+    }
+
     #[tokio::test]
     async fn a_thousand_uploads_that_are_not_read_leave_room_for_others() {
         let (near, far) = tokio::io::duplex(MIB as usize);
         let receive_buffer: Arc<ReceiveBuffer> = Arc::default();
-        tokio::spawn(serve(far, Arc::clone(&receive_buffer)));
+        tokio::spawn(serve(
+            far,
+            Arc::clone(&receive_buffer),
+            Windows::server(1024),
+        ));
         let (send, connection) = client_builder().handshake::<_, Bytes>(near).await.unwrap();
         tokio::spawn(connection);
         // Larger than a window, so that the receiver must open the window repeatedly.

@@ -19,9 +19,11 @@ use super::{
 };
 use crate::{
     call::Peer,
-    link::{Broken, Connection, LivenessConfig},
     platform::{Handle, lock},
-    transport::grpc::http2::{ReceiveBuffer, RecvBody},
+    transport::{
+        grpc::http2::{ReceiveBuffer, RecvBody},
+        link::{Broken, Connection, LivenessConfig},
+    },
 };
 
 pub(crate) type LinkedConnection = Connection<Http2Link<Client>>;

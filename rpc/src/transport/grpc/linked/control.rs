@@ -17,9 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::unsent::{Data, guarded};
 use crate::{
-    link::{Broken, CloseCode},
     platform::{lock, until},
-    transport::grpc::http2::{ReceiveBuffer, RecvBody},
+    transport::{
+        grpc::http2::{ReceiveBuffer, RecvBody},
+        link::{Broken, CloseCode},
+    },
 };
 
 pub(super) struct Control<B> {

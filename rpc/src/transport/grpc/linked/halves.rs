@@ -23,12 +23,14 @@ use super::{
     unsent::{Data, Unsent, guarded},
 };
 use crate::{
-    dispatch::BoxFuture,
-    link::{Broken, CloseCode, RecvHalf, SendHalf, StreamCode, UNREAD_CODE},
+    call::BoxFuture,
     platform::{Handle, lock},
-    transport::grpc::{
-        config::SEND_BUFFER_BYTES,
-        http2::{Head, ReceivedBody as _, RecvBody},
+    transport::{
+        grpc::{
+            config::SEND_BUFFER_BYTES,
+            http2::{Head, ReceivedBody as _, RecvBody},
+        },
+        link::{Broken, CloseCode, RecvHalf, SendHalf, StreamCode, UNREAD_CODE},
     },
 };
 

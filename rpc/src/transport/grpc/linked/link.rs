@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     call::Peer,
-    link::{Broken, CloseCode, Link, Packets},
+    transport::link::{Broken, CloseCode, Link, Packets},
 };
 
 /// Value of `:protocol` in the request that begins a link, and of `content-type` in both directions of its stream.

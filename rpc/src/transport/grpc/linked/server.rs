@@ -18,10 +18,14 @@ use super::{
     unsent::Data,
 };
 use crate::{
-    link::{self, Broken, CloseCode, Direction, Limits, Link as _, Peaks, ServedPeer, Services},
     platform::{Instant, after, lock, spawn},
     server::Router,
-    transport::grpc::http2::{ReceiveBuffer, ReceivedBody as _, RecvBody},
+    transport::{
+        grpc::http2::{ReceiveBuffer, ReceivedBody as _, RecvBody},
+        link::{
+            self, Broken, CloseCode, Direction, Limits, Link as _, Peaks, ServedPeer, Services,
+        },
+    },
 };
 
 /// Returns the calls that a link may have on a connection with this limit on streams, or `None` if the limit is too low for a link.

@@ -5,9 +5,11 @@ use http::{HeaderMap, HeaderValue};
 
 use super::headers::{BASE64, SCHEMA};
 use crate::{
-    agreement::{Claim, Claimed, Declared},
     call::Request,
-    method::MethodDescriptor,
+    message::{
+        MethodDescriptor,
+        agreement::{Claim, Claimed, Declared},
+    },
 };
 
 /// Appends the claim of a request.

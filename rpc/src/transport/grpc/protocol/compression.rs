@@ -3,9 +3,8 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    call::{Compression as Messages, Request, Response},
-    dispatch::{Dispatch, Layer},
-    status::Result,
+    call::{Compression as Messages, Dispatch, Layer, Request, Response},
+    message::Result,
 };
 
 /// Chooses whether each request is compressed, and reports whether a response was compressed.

@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::spares::Spares;
 use crate::{
     call::Batch,
-    wire::{append_part, next_capacity},
+    transport::link::wire::{append_part, next_capacity},
 };
 
 static SPARES: Spares = Spares::new();

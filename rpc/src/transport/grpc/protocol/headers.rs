@@ -9,12 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::encoding::{Encoding, names};
-use crate::size_limits::SizeLimits;
-use crate::{
-    metadata::{ENTRY_OVERHEAD_BYTES, Metadata},
-    method::Priority,
-    status::Status,
-};
+use crate::message::{ENTRY_OVERHEAD_BYTES, Metadata, Priority, SizeLimits, Status};
 
 pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 pub(crate) const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");

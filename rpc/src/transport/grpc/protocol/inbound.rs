@@ -19,13 +19,13 @@ use super::{
     status::{self, CallContext, DETAILS_MARK, Sent},
     timeout::CallDeadline,
 };
-use crate::call::{Amount, Part};
 use crate::{
-    call::{Batch, BodyStream, CallMemory, Compression, Intake, Method, check_size},
-    metadata::Metadata,
-    observe::Side,
-    proto::encoded_limit_bytes,
-    status::{Result, Status, causes},
+    call::{
+        Amount, Batch, BodyStream, CallMemory, Compression, Intake, Method, Part, check_size,
+        observe::Side,
+    },
+    encoding::encoded_limit_bytes,
+    message::{Metadata, Result, Status, causes},
     transport::grpc::http2::{Discarded, ReceivedBody},
 };
 
@@ -523,9 +523,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        admission::InboundMemory,
         call::{Charge, Peer, Total},
-        code::Code,
+        message::Code,
+        server::admission::InboundMemory,
         transport::grpc::protocol::frame::put_prefix,
     };
 

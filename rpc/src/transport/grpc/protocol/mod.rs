@@ -20,4 +20,4 @@ pub(super) use self::{
     inbound::{Inbound, Requests, Responses},
     outbound::{Cancelled, Outbound},
 };
-pub(crate) use crate::{call::encoding, observe::Side};
+pub(crate) use crate::call::{encoding, observe::Side};

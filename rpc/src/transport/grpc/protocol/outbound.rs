@@ -18,14 +18,12 @@ use super::{
     frame::{PREFIX_BYTES, put_prefix},
     status,
 };
-use crate::size_limits::SizeLimits;
 use crate::{
-    call::{Batch, Body, Compression, CompressionChoice, Method, check_size},
-    observe::Side,
+    call::{Batch, Body, Compression, CompressionChoice, Method, check_size, observe::Side},
+    message::{Result, SizeLimits, Status},
     platform::has_workers,
     server::{panicked, too_many_trailers},
-    status::{Result, Status},
-    wire::StatusHead,
+    transport::link::wire::StatusHead,
 };
 
 /// Maximum size of messages that are copied into a shared chunk. Larger messages are sent without copying.
@@ -354,7 +352,7 @@ mod tests {
     use super::*;
     use crate::{
         call::{Amount, BodyStream, Part},
-        metadata::Metadata,
+        message::Metadata,
     };
 
     struct Items(Vec<Result<Bytes>>);

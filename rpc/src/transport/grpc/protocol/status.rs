@@ -12,13 +12,9 @@ use super::{
     headers::{self, BASE64, ERROR_TYPE, GRPC_DETAILS, GRPC_MESSAGE, GRPC_STATUS, NOT_ACCEPTED},
     timeout::CallDeadline,
 };
-use crate::size_limits::METADATA_ADVICE;
-use crate::size_limits::SizeLimits;
 use crate::{
-    code::Code,
-    metadata::Metadata,
-    status::{Detail, Result, Status, causes},
-    wire::{StatusHead, limits::CUT_MARK},
+    message::{Code, Detail, METADATA_ADVICE, Metadata, Result, SizeLimits, Status, causes},
+    transport::link::wire::{StatusHead, limits::CUT_MARK},
 };
 
 /// `google.rpc.Status`, the content of `grpc-status-details-bin`.
@@ -423,7 +419,9 @@ mod tests {
     use std::{io::Read as _, sync::Mutex};
 
     use super::*;
-    use crate::wire::limits::{MAX_METADATA_BYTES, MAX_STATUS_MESSAGE_BYTES};
+    use crate::{
+        message::MAX_METADATA_BYTES, transport::link::wire::limits::MAX_STATUS_MESSAGE_BYTES,
+    };
 
     fn round_trip(status: &Status) -> Status {
         let mut block = HeaderMap::new();

@@ -18,21 +18,16 @@ use http::{
 use tokio::time::Instant;
 
 use super::caller::Callers;
-use crate::oneway::SequenceSlot;
-use crate::size_limits::SizeLimits;
 use crate::{
-    admission::InboundMemory,
-    agreement::{Claim, Claimed},
-    call::Subscribed,
     call::{
-        Arrival, Body, CallMemory, Compression, Method, Peer, Request, Response, check_metadata,
+        Arrival, Body, CallMemory, Compression, Dispatch, Method, Peer, Request, Response,
+        Subscribed, check_metadata, oneway::SequenceSlot,
     },
-    codec::Codec,
-    dispatch::Dispatch,
-    metadata::Metadata,
-    method::{MAX_MESSAGE_BYTES, MethodDescriptor, Priority},
-    server::{execute, panicked},
-    status::{Result, Status},
+    message::{
+        Codec, MAX_MESSAGE_BYTES, Metadata, MethodDescriptor, Priority, Result, SizeLimits, Status,
+        agreement::{Claim, Claimed},
+    },
+    server::{admission::InboundMemory, execute, panicked},
     transport::grpc::{
         http2::ReceivedBody,
         protocol::{
@@ -155,7 +150,7 @@ impl Admitted {
     pub(super) fn complete(self, request: &mut Request) -> Result<Option<CallMemory>> {
         if self.slot.is_some() || self.subscribed.is_some() {
             let rare = request.state.rare_mut();
-            (rare.slot, rare.subscribed) = (self.slot.map(|slot| slot as _), self.subscribed);
+            (rare.oneway.slot, rare.streams.subscribed) = (self.slot, self.subscribed);
         }
         let mut memory = self.memory;
         if let Some(memory) = &mut memory
@@ -242,7 +237,7 @@ fn read_call<'a, D: Dispatch, B: ReceivedBody>(
         && options.is_service
     {
         static WARNED: std::sync::Once = std::sync::Once::new();
-        WARNED.call_once(|| crate::text::warn("a client accepts compressed responses, which need the feature `grpc-compression` of blixard-rpc"));
+        WARNED.call_once(|| crate::platform::text::warn("a client accepts compressed responses, which need the feature `grpc-compression` of blixard-rpc"));
     }
     let accepted = Vec::from_iter(encoding::listed(
         accepted.map_or(&[], HeaderValue::as_bytes),

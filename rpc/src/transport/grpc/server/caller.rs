@@ -9,12 +9,12 @@ use http::{HeaderMap, HeaderValue, Uri, header::HOST};
 use tonic::transport::server::{self as tonic_server, Connected};
 
 #[cfg(unix)]
-use crate::transport::grpc::socket::unix_socket;
+use crate::transport::stream::unix_socket;
 use crate::{
     call::{Arrival, HttpCaller, Peer},
-    transport::grpc::{
-        protocol::headers::find,
-        socket::{GivenStream, Rewind},
+    transport::{
+        grpc::{protocol::headers::find, socket::Rewind},
+        local::GivenStream,
     },
 };
 

@@ -20,16 +20,17 @@ use super::{
     shutdown::{ConnectionShutdown, MaxAge},
     state::ServerState,
 };
-use crate::call::HttpCaller;
 use crate::{
-    admission::Caller,
-    call::Subscribed,
-    call::{Arrival, Peer, Standing},
-    connection::{NetworkPath, Phase},
-    metadata::CONNECTION_REFUSED,
-    peers::{Presence, Session, Traffic},
-    server::Router,
-    status::Status,
+    call::{
+        Arrival, HttpCaller, Peer, Standing, Subscribed,
+        connection::{NetworkPath, Phase},
+    },
+    message::{CONNECTION_REFUSED, Status},
+    server::{
+        Router,
+        admission::Caller,
+        peers::{Presence, Session, Traffic},
+    },
     transport::grpc::http2::ReceivedBody,
 };
 
@@ -233,7 +234,7 @@ impl ConnectionContext {
     ) -> impl Future<Output = http::Response<ResponseBody>> {
         #[cfg(feature = "grpc-connect")]
         match &self.shared.routes {
-            Some(routes) if super::web::may_be_meant(&request) => {
+            Some(routes) if super::grpc_web::may_be_meant(&request) => {
                 // Boxed, so that the futures of calls stay small.
                 Either::Left(Box::pin(routes.answer(self, admitted, request)))
             }

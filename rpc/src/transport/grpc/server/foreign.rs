@@ -9,11 +9,9 @@ use super::{
     caller::{self, Callers},
 };
 use crate::{
-    admission::InboundMemory,
-    call::{Arrival, CallMemory, Charge, Peer},
-    dispatch::Terminal,
-    method::Priority,
-    server::Router,
+    call::{Arrival, CallMemory, Charge, Peer, Terminal},
+    message::Priority,
+    server::{Router, admission::InboundMemory},
 };
 
 /// The caller of a request, and the decision about its call. The other server owns the connection, so the call has no session.

@@ -17,33 +17,38 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-#[cfg(feature = "grpc-web")]
-use super::web::Origins;
+#[cfg(feature = "grpc-connect")]
+use super::connect::ConnectProtocol;
 use super::{
     call::MessageOptions,
     handshake::{Security, accept},
-    listener::{self, Listener, Place},
+    listener::{self, Place},
     mounted::MountedServer,
     shutdown::MaxAge,
     state::ServerState,
 };
-#[cfg(feature = "grpc-connect")]
-use super::{connect::ConnectProtocol, route_service::Routes};
 #[cfg(unix)]
 use crate::middleware::Authorize;
-use crate::platform::{self, StateFile};
-use crate::transport::grpc::config::KeepAlive;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
+#[cfg(feature = "grpc-web")]
+use crate::transport::web::Origins;
+#[cfg(feature = "grpc-connect")]
+use crate::transport::web::Routes;
 use crate::{
     call::Peer,
-    method::MAX_MESSAGE_BYTES,
-    observe::LogLimiter,
+    message::{MAX_MESSAGE_BYTES, Result, Status},
+    platform::{
+        self, StateFile,
+        text::{LogLimiter, OneLine},
+    },
     server::Router,
-    status::{OneLine, Result, Status},
-    transport::grpc::{
-        config::{GrpcConfig, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
-        protocol::encoding::Encoding,
+    transport::{
+        grpc::{
+            config::{GrpcConfig, KeepAlive, MAX_INBOUND_BYTES, MAX_UNREAD_BYTES},
+            protocol::encoding::Encoding,
+        },
+        stream::Listener,
     },
 };
 

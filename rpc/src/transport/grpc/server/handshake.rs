@@ -12,27 +12,26 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use super::caller::of_socket;
 #[cfg(feature = "grpc-web")]
 use super::http1;
 use super::{
-    connection::UNKNOWN_PEER, http2, refusal::refuse, shutdown::STALL_TIMEOUT, state::ServerState,
+    caller::of_socket, connection::UNKNOWN_PEER, http2, refusal::refuse, shutdown::STALL_TIMEOUT,
+    state::ServerState,
 };
-use crate::platform;
 #[cfg(feature = "grpc-tls")]
 use crate::transport::grpc::tls::ServerTls;
 use crate::{
-    admission::{ClientGroup, Full, Open, PendingConnection, Permit, Refusal},
-    call::HttpCaller,
-    status::OneLine,
-};
-use crate::{
-    call::Peer,
-    link::drain_begins,
-    transport::grpc::{
-        config::{GrpcConfig, PLACE_TIMEOUT},
-        socket::{Duplex, PathAuthority, Rewind},
-        tcp::Tcp,
+    call::{HttpCaller, Peer},
+    platform::{self, text::OneLine},
+    server::admission::{ClientGroup, Full, Open, PendingConnection, Permit, Refusal},
+    transport::{
+        grpc::{
+            config::{GrpcConfig, PLACE_TIMEOUT},
+            socket::{PathAuthority, Rewind},
+            tcp::Tcp,
+        },
+        link::drain_begins,
+        stream::Duplex,
     },
 };
 

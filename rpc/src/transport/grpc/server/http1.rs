@@ -1,6 +1,17 @@
 //! Serves HTTP/1.1 connections. Browsers use HTTP/1.1 without TLS, so only gRPC-Web, the Connect protocol and web routes are available.
 
-use crate::dispatch::Terminal as _;
+use crate::{
+    call::{BoxFuture, HttpCaller, Terminal as _},
+    platform::{lock, text::OneLine, waking_workers},
+    server::{admission::Caller, peers::Traffic},
+    transport::{
+        grpc::{
+            protocol::{Outbound, headers::is_grpc},
+            socket::{LINGER, linger},
+        },
+        stream::Duplex,
+    },
+};
 use std::{
     convert::Infallible,
     future::{Future, pending, poll_fn},
@@ -34,17 +45,6 @@ use super::{
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
 };
-use crate::{
-    admission::Caller,
-    dispatch::BoxFuture,
-    peers::Traffic,
-    platform::{lock, waking_workers},
-    transport::grpc::{
-        protocol::{Outbound, headers::is_grpc},
-        socket::{Duplex, LINGER, linger},
-    },
-};
-use crate::{call::HttpCaller, status::OneLine};
 
 /// Time limit for an idle connection, and for receiving the headers of a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);

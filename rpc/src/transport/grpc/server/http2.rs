@@ -1,6 +1,23 @@
 //! Serves HTTP/2 connections: accepts their calls, drains and closes them. The module `respond` runs the calls.
 
-use crate::dispatch::Terminal as _;
+use crate::{
+    call::{
+        HttpCaller, Terminal as _, catch,
+        oneway::{Sequencer, SlotGuard},
+    },
+    platform::{self, text::OneLine},
+    server::{MAX_BATCH_TIME, Order, Schedule, admission::Caller},
+    transport::grpc::{
+        http2::{
+            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
+            ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
+        },
+        linked::{ServedLink, asks_for_link},
+        protocol::headers::{LINE, find, is_grpc},
+        socket::{DelayedPingAck, LINGER, linger},
+        tcp::Tcp,
+    },
+};
 use std::{
     collections::{HashMap, VecDeque},
     future::poll_fn,
@@ -32,28 +49,6 @@ use super::{
     shutdown::{ConnectionShutdown, NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
     woken::observed,
-};
-use crate::oneway::{Sequencer, SlotGuard};
-use crate::{
-    admission::Caller,
-    transport::grpc::{
-        http2::{
-            CALLS_PER_WRITE, Gather, KeepAliveMonitor, LastTurn, Metered, ReceiveBuffer,
-            ReceivedBody as _, RecvBody, SilenceMonitor, Windows, server_builder,
-        },
-        linked::{ServedLink, asks_for_link},
-        protocol::headers::{LINE, find, is_grpc},
-        socket::{DelayedPingAck, LINGER, linger},
-        tcp::Tcp,
-    },
-};
-use crate::{
-    call::{HttpCaller, catch},
-    status::OneLine,
-};
-use crate::{
-    platform,
-    server::{MAX_BATCH_TIME, Order, Schedule},
 };
 
 /// Admits a connection, and serves its calls until the client closes it or stops responding, or until the server has drained it.

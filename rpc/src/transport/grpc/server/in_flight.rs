@@ -21,10 +21,9 @@ use super::{
     call::Admitted, connection::ConnectionContext, protocols::ResponseBody, unsent::Unsent,
 };
 use crate::{
-    admission::{CallPermit, Exceeded},
     call::Subscribed,
-    method::MethodDescriptor,
-    status::{Result, Status},
+    message::{MethodDescriptor, Result, Status},
+    server::admission::{CallPermit, Exceeded},
     transport::grpc::config::UNREAD_TIME,
 };
 

@@ -7,14 +7,14 @@ use http::header::USER_AGENT;
 
 use super::{caller::Callers, state::ServerState};
 use crate::{
-    admission::Caller,
     call::{Peer, Standing},
-    link::{Limits, ServedPeer, Services},
-    peers::Presence,
-    server::Router,
-    transport::grpc::{
-        http2::{ReceiveBuffer, RecvBody},
-        linked::{Data, ServedLink, max_linked_calls},
+    server::{Router, admission::Caller, peers::Presence},
+    transport::{
+        grpc::{
+            http2::{ReceiveBuffer, RecvBody},
+            linked::{Data, ServedLink, max_linked_calls},
+        },
+        link::{Limits, ServedPeer, Services},
     },
 };
 

@@ -1,9 +1,8 @@
-//! [`Listener`]: source of the connections of a server.
+//! The listeners for TCP and Unix sockets, and the [`Place`] at which a server listens.
 
 use std::{
     any::Any,
     ffi::OsString,
-    future::Future,
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -11,22 +10,20 @@ use std::{
 
 #[cfg(target_os = "linux")]
 use socket2::{SockFilter, SockRef};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
-};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 
 #[cfg(target_os = "linux")]
-use crate::status::OneLine;
+use crate::platform::text::OneLine;
 #[cfg(unix)]
-use crate::transport::grpc::socket::peer_of;
-use crate::transport::grpc::{config::KeepAlive, tcp::Tcp};
-use crate::{call::Peer, text::not_bound};
-#[cfg(feature = "testing")]
-use crate::{platform::simulated::Listening, transport::grpc::tcp::SimulatedTcp};
-
-/// Number of connections that the operating system queues until the server accepts them. Linux limits it to `net.core.somaxconn`.
-pub(crate) const BACKLOG: u32 = 4096;
+use crate::transport::stream::peer_of;
+use crate::{
+    call::Peer,
+    platform::text::not_bound,
+    transport::{
+        grpc::{config::KeepAlive, tcp::Tcp},
+        stream::{BACKLOG, Listener},
+    },
+};
 
 /// What a server must know about one of its listeners before it starts.
 #[derive(Default)]
@@ -89,34 +86,6 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
-}
-
-/// Source of the connections of a server, such as a TCP or Unix socket. Any source of byte streams can implement it.
-pub trait Listener: Send + 'static {
-    /// Byte stream of a connection.
-    type Io: AsyncRead + AsyncWrite + Send + Unpin + 'static;
-
-    /// Waits for the next connection. Returns its byte stream and the peer, if the peer is known.
-    ///
-    /// # Errors
-    /// Returns an error if no connection can be accepted at the moment. The server logs the error and tries again after a short pause.
-    ///
-    /// # Cancel safety
-    /// No connection may be lost when the future is dropped.
-    fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Io, Peer)>> + Send;
-
-    /// Returns the address of the listener, if it is a network address.
-    fn local_addr(&self) -> Option<SocketAddr> {
-        None
-    }
-
-    /// Delays new clients, while clients that have already connected can still be accepted. The server calls this method when it shuts
-    /// down, and then accepts connections until none has arrived for 100 ms. The default implementation does nothing.
-    fn pause(&mut self) {}
-
-    /// Ends a [`pause`](Self::pause). The server calls this method directly before it drops the listener, since another process may use the
-    /// same socket.
-    fn resume(&mut self) {}
 }
 
 impl Listener for TcpListener {
@@ -184,25 +153,6 @@ fn ignore_new_clients(listener: &TcpListener) {
     }
 }
 
-#[cfg(feature = "testing")]
-impl Listener for Listening {
-    type Io = SimulatedTcp;
-
-    async fn accept(&mut self) -> io::Result<(SimulatedTcp, Peer)> {
-        let (socket, _) = self
-            .backlog
-            .recv()
-            .await
-            .ok_or(io::ErrorKind::NotConnected)?;
-        let peer = Peer::Address(socket.peer().address());
-        Ok((SimulatedTcp::new(socket), peer))
-    }
-
-    fn local_addr(&self) -> Option<SocketAddr> {
-        Some(self.address)
-    }
-}
-
 #[cfg(unix)]
 impl Listener for tokio::net::UnixListener {
     type Io = tokio::net::UnixStream;
@@ -254,7 +204,8 @@ pub(super) fn only_the_owner(caller: &crate::middleware::Caller<'_>) -> crate::R
 mod tests {
     use socket2::SockRef;
 
-    use super::{Listener, TcpListener, TcpStream};
+    use super::{TcpListener, TcpStream};
+    use crate::transport::stream::Listener;
 
     #[tokio::test]
     async fn the_system_asks_whether_a_client_is_there() {

@@ -7,6 +7,8 @@ mod connect;
 mod connection;
 mod foreign;
 mod grpc_server;
+#[cfg(feature = "grpc-web")]
+mod grpc_web;
 mod handshake;
 #[cfg(feature = "grpc-web")]
 mod http1;
@@ -19,34 +21,21 @@ mod protocols;
 mod refusal;
 mod respond;
 #[cfg(feature = "grpc-connect")]
-mod route_service;
-#[cfg(feature = "grpc-connect")]
-mod routes;
+mod routing;
 mod shutdown;
 mod state;
 mod tonic_service;
 mod tower;
 
 mod unsent;
-#[cfg(feature = "grpc-web")]
-mod web;
-#[cfg(feature = "grpc-connect")]
-mod websocket;
 mod woken;
 
-#[cfg(unix)]
-pub(super) use self::listener::BACKLOG;
 pub(crate) use self::listener::{Place, bind};
-#[cfg(feature = "grpc-connect")]
-pub(crate) use self::route_service::Routes;
 pub(super) use self::tonic_service::{TonicService, answer_by_tonic};
-#[cfg(feature = "grpc-web")]
-pub use self::web::Origins;
 #[cfg(feature = "fuzzing")]
 pub(super) use self::{call::MessageOptions, http2::serve as serve_http2, state::ServerState};
 pub use self::{
     grpc_server::{GrpcHandle, GrpcServer},
-    listener::Listener,
     mounted::MountedServer,
     tower::GrpcService,
 };

@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tower::{BoxError, Service};
 
 use super::{foreign::Received, protocols::Protocols, state::ServerState};
-use crate::dispatch::BoxFuture;
+use crate::call::BoxFuture;
 
 /// The tower service that [`GrpcServer::into_service`](super::GrpcServer::into_service) returns.
 #[derive(Clone, Debug)]

@@ -17,17 +17,19 @@ use super::connect::{self, ConnectBody};
 #[cfg(feature = "grpc-web")]
 use super::{
     call::refused,
-    web::{self, WebBody},
+    grpc_web::{self, WebBody},
 };
 use super::{
     call::{Admitted, answer},
     caller::Callers,
     state::ServerState,
 };
+#[cfg(feature = "grpc-web")]
+use crate::transport::web::Origins;
 use crate::{
     call::Peer,
+    message::{Result, Status},
     server::Router,
-    status::{Result, Status},
     transport::grpc::{http2::ReceivedBody, protocol::Outbound},
 };
 
@@ -58,7 +60,7 @@ impl<'a> Protocols<'a> {
     ) -> impl Future<Output = http::Response<ResponseBody>> {
         #[cfg(feature = "grpc-web")]
         match &self.shared.web {
-            Some(origins) if web::may_be_meant(&request) => {
+            Some(origins) if grpc_web::may_be_meant(&request) => {
                 // Boxed, so that the futures of all other calls stay small.
                 Box::pin(self.answer_web(origins, admitted, request, aborted())).left_future()
             }
@@ -72,13 +74,13 @@ impl<'a> Protocols<'a> {
     #[cfg(feature = "grpc-web")]
     async fn answer_web<B: ReceivedBody>(
         self,
-        origins: &'a web::Origins,
+        origins: &'a Origins,
         admitted: Admitted,
         request: http::Request<B>,
         aborted: impl Future<Output = Status>,
     ) -> http::Response<ResponseBody> {
-        match web::incoming(origins, request) {
-            web::Incoming::Plain(request) => {
+        match grpc_web::incoming(origins, request) {
+            grpc_web::Incoming::Plain(request) => {
                 #[cfg(feature = "grpc-connect")]
                 if let Some(server) = self
                     .connect(origins)
@@ -95,10 +97,10 @@ impl<'a> Protocols<'a> {
                 }
                 self.answer_grpc(admitted, request).await
             }
-            web::Incoming::Answered(response) => {
+            grpc_web::Incoming::Answered(response) => {
                 response.map(|()| ResponseBody::Router(Outbound::nothing()))
             }
-            web::Incoming::Web(call, request) => {
+            grpc_web::Incoming::Web(call, request) => {
                 let response = if call.is_json {
                     self.answer_json(origins, admitted, request, aborted).await
                 } else {
@@ -114,7 +116,7 @@ impl<'a> Protocols<'a> {
     #[cfg(feature = "grpc-web")]
     async fn answer_json(
         self,
-        origins: &'a web::Origins,
+        origins: &'a Origins,
         admitted: Admitted,
         request: http::Request<TonicBody>,
         aborted: impl Future<Output = Status>,
@@ -137,7 +139,7 @@ impl<'a> Protocols<'a> {
     }
 
     #[cfg(feature = "grpc-connect")]
-    fn connect(self, origins: &'a web::Origins) -> Option<connect::Server<'a>> {
+    fn connect(self, origins: &'a Origins) -> Option<connect::Server<'a>> {
         Some(connect::Server {
             protocol: self.shared.connect.as_ref()?,
             origins,

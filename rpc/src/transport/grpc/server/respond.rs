@@ -21,12 +21,16 @@ use super::{
     woken::wakes_connection,
 };
 
-use crate::transport::grpc::{
-    http2::{Pump, RecvBody},
-    protocol::headers::find,
-    socket::LINGER,
+use crate::{
+    call::oneway::SlotGuard,
+    message::MethodDescriptor,
+    platform::wake_worker,
+    transport::grpc::{
+        http2::{Pump, RecvBody},
+        protocol::headers::find,
+        socket::LINGER,
+    },
 };
-use crate::{method::MethodDescriptor, oneway::SlotGuard, platform::wake_worker};
 
 /// Admits a call of any kind, and returns the future that runs it.
 pub(super) fn serve_call(

@@ -9,11 +9,13 @@ use tokio::{
 };
 
 use crate::{
-    dispatch::BoxFuture,
-    link::drain_begins,
-    peers::Session,
+    call::BoxFuture,
     platform::random_u64,
-    transport::grpc::{config::UNKNOWN_PEER_TIME, socket::LINGER},
+    server::peers::Session,
+    transport::{
+        grpc::{config::UNKNOWN_PEER_TIME, socket::LINGER},
+        link::drain_begins,
+    },
 };
 
 /// Maximum time for which a connection waits for another call before it is drained.

@@ -6,13 +6,16 @@ use std::{
 };
 
 use super::{call::MessageOptions, shutdown::MaxAge};
-use crate::transport::grpc::config::KeepAlive;
 use crate::{
-    admission::{Admission, ClientGroup, FairSemaphore, PendingConnections},
-    link::Services,
-    observe::LogLimiter,
-    server::Router,
-    transport::grpc::config::GrpcConfig,
+    platform::text::LogLimiter,
+    server::{
+        Router,
+        admission::{Admission, ClientGroup, FairSemaphore, PendingConnections},
+    },
+    transport::{
+        grpc::config::{GrpcConfig, KeepAlive},
+        link::Services,
+    },
 };
 
 /// State that the connections of a server share.
@@ -23,11 +26,11 @@ pub(crate) struct ServerState {
     pub(crate) config: GrpcConfig,
     /// Origins of the web pages that may call the server. `None` disables gRPC-Web.
     #[cfg(feature = "grpc-web")]
-    pub(crate) web: Option<super::web::Origins>,
+    pub(crate) web: Option<crate::transport::web::Origins>,
     #[cfg(feature = "grpc-connect")]
     pub(crate) connect: Option<super::connect::ConnectProtocol>,
     #[cfg(feature = "grpc-connect")]
-    pub(crate) routes: Option<super::route_service::Routes>,
+    pub(crate) routes: Option<crate::transport::web::Routes>,
     #[cfg(feature = "grpc-connect")]
     pub(super) has_tls: bool,
     pub(crate) max_age: MaxAge,

@@ -16,8 +16,7 @@ use tonic::body::Body as TonicBody;
 
 use super::call::refused;
 use crate::{
-    call::{Contained, contained},
-    dispatch::BoxFuture,
+    call::{BoxFuture, Contained, contained},
     server::panicked,
     transport::grpc::protocol::{headers::NOT_ACCEPTED, status},
 };

@@ -18,7 +18,7 @@ use super::{
     foreign::Received,
 };
 use crate::{
-    dispatch::{BoxFuture, Dispatch},
+    call::{BoxFuture, Dispatch},
     server::{Checked, Router, Server, Service},
     transport::grpc::protocol::encoding::Encoding,
 };

@@ -32,9 +32,9 @@ use std::{
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::forward_write::forward_write;
-use crate::transport::grpc::config::MAX_FRAME_BYTES;
-use crate::transport::grpc::http2::{CONTINUATION, FrameScanner, HEADER_BYTES, HEADERS, Piece};
+use crate::transport::stream::{
+    CONTINUATION, FrameScanner, HEADER_BYTES, HEADERS, MAX_FRAME_BYTES, Piece, forward_write,
+};
 
 /// Flags of HEADERS frames.
 const PADDED: u8 = 0x8;
@@ -448,7 +448,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
-    use crate::transport::grpc::http2::PREFACE;
+    use crate::transport::stream::PREFACE;
 
     fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
         let len = u8::try_from(payload.len()).unwrap();

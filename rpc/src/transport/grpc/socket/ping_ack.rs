@@ -23,8 +23,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::forward_write::forward_write;
-use crate::transport::grpc::http2::{FrameScanner, HEADER_BYTES};
+use crate::transport::stream::{FrameScanner, HEADER_BYTES, forward_write};
 
 /// Delay of the response to the ping.
 const DELAY: Duration = Duration::from_millis(100);
@@ -167,7 +166,7 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::grpc::http2::PREFACE;
+    use crate::transport::stream::PREFACE;
 
     fn frame(payload: &[u8]) -> Vec<u8> {
         [&[0, 0, payload.len() as u8, 0, 0, 0, 0, 0, 1][..], payload].concat()

@@ -9,8 +9,7 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-use super::forward_write::forward_write;
-use crate::transport::grpc::http2::PREFACE;
+use crate::transport::stream::{PREFACE, forward_write};
 
 /// A connection whose first bytes can be inspected before they are read.
 pub(crate) struct Rewind<I> {

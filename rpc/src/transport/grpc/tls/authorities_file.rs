@@ -5,9 +5,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::platform::lock;
-use crate::platform::small_file;
-use crate::status::Result;
+use crate::{
+    message::Result,
+    platform::{lock, small_file},
+};
 
 /// The TLS configuration for the current content of a file.
 pub(super) struct AuthoritiesFile<C> {

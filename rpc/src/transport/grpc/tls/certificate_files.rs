@@ -15,9 +15,11 @@ use tokio_rustls::rustls::{
 };
 
 use super::certified::certified;
-use crate::platform::small_file;
-use crate::status::{OneLine, Result, Status};
-use crate::{observe::Side, platform::lock};
+use crate::{
+    call::observe::Side,
+    message::{Result, Status},
+    platform::{lock, small_file, text::OneLine},
+};
 
 /// Certificate and key in files. Each handshake reads the files, which takes microseconds, and parses them again after a change.
 #[derive(Debug)]

@@ -11,10 +11,11 @@ use tokio_rustls::rustls::{
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::error::refused;
-use crate::status::{OneLine, Result, Status};
 use crate::{
-    credentials::{self, invalid},
-    observe::Side,
+    call::observe::Side,
+    message::{Result, Status},
+    platform::text::OneLine,
+    transport::credentials::{self, invalid},
 };
 
 /// Names of the arguments in error messages.

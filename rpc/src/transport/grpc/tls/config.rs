@@ -26,12 +26,11 @@ use super::{
     public_key::PublicKey,
     verifier::{Trust, Verifier},
 };
-use crate::credentials::{self, invalid};
 use crate::{
-    call::{Certificate, Peer},
-    observe::Side,
+    call::{Certificate, Peer, observe::Side},
+    message::{Result, Status},
     platform::StateFile,
-    status::{Result, Status},
+    transport::credentials::{self, invalid},
 };
 
 /// Name of HTTP/2 in the TLS handshake (ALPN).

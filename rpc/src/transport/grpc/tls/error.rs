@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     pki_types::UnixTime,
 };
 
-use crate::observe::Side;
+use crate::call::observe::Side;
 
 /// Maximum number of certificate names that an error lists.
 const MAX_NAMES: usize = 4;

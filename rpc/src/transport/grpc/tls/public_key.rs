@@ -10,8 +10,7 @@ use tokio_rustls::rustls::{
 use webpki::EndEntityCert;
 
 use super::key_link::linked_key;
-use crate::call::KeyId;
-use crate::credentials::element;
+use crate::{call::KeyId, transport::credentials::element};
 
 /// Public key of any kind, as the `SubjectPublicKeyInfo` in a certificate.
 #[derive(Debug)]

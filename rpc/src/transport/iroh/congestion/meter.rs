@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{link::NARROW_TIME, platform::QuicInstant as Instant};
+use crate::{platform::QuicInstant as Instant, transport::link::NARROW_TIME};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meter {

@@ -19,7 +19,7 @@ pub(super) use self::{
     meter::prefers_relay,
     persist::{make_room, shun},
 };
-use crate::status::{Result, Status};
+use crate::message::{Result, Status};
 
 /// Algorithm that determines how fast a peer sends. Parses from its name in lower case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,22 @@
 //! [`Server`]: answers one request.
 
-use crate::dispatch::Terminal as _;
+use crate::{
+    call::{Body, Dispatch as _, Expiry, Peer, Request, Terminal as _},
+    introspection::transcode::{MAX_JSON_BYTES, claim_in_advance},
+    message::{Code, MAX_MESSAGE_BYTES, Result, Shape, Status},
+    server::{Router, execute},
+    transport::{
+        grpc::{
+            http2::ReceivedBody,
+            protocol::{Inbound, headers::is_grpc},
+            server::{
+                call::{Admitted, Head, MessageOptions, Refusal},
+                caller::Callers,
+            },
+        },
+        web::Origins,
+    },
+};
 use std::{error::Error as StdError, pin::pin};
 
 use bytes::Bytes;
@@ -19,24 +35,7 @@ use super::{
     response::ConnectBody,
     schema::ConnectProtocol,
 };
-use crate::{
-    call::{Body, Expiry, Peer, Request},
-    code::Code,
-    dispatch::Dispatch as _,
-    method::{MAX_MESSAGE_BYTES, Shape},
-    server::{Router, execute},
-    status::{Result, Status},
-    transcode::{MAX_JSON_BYTES, claim_in_advance},
-    transport::grpc::{
-        http2::ReceivedBody,
-        protocol::{Inbound, headers::is_grpc},
-        server::{
-            call::{Admitted, Head, MessageOptions, Refusal},
-            caller::Callers,
-            web::Origins,
-        },
-    },
-};
+use crate::call::Purpose;
 
 /// Returns whether a request that is not gRPC-Web belongs to the Connect protocol. This includes mistakes, which receive an explanation.
 pub(crate) fn is_meant<B>(request: &http::Request<B>) -> bool {
@@ -248,7 +247,7 @@ impl Server<'_> {
         }
 
         if is_plain && format.is_json {
-            request.state.rare_mut().is_plain_json = true;
+            request.state.rare_mut().schema.is_plain_json = true;
         }
         let factor = if format.is_json {
             MAX_JSON_BYTES / MAX_MESSAGE_BYTES
@@ -332,7 +331,7 @@ impl Server<'_> {
 
     /// Passes a call through the layers, but not to a handler.
     async fn admit(&self, mut request: Request) -> Result<()> {
-        request.state.rare_mut().is_dry_run = true;
+        request.state.rare_mut().purpose = Purpose::DryRun;
         match execute(request, None, |request| self.router.dispatch(request)).await {
             Err(status) if status.code() != Code::InvalidArgument => Err(status),
             _ => Ok(()),

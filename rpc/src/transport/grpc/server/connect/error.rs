@@ -4,11 +4,8 @@ use base64::Engine as _;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
-use crate::size_limits::SizeLimits;
 use crate::{
-    code::Code,
-    metadata::Metadata,
-    status::Status,
+    message::{Code, Metadata, SizeLimits, Status},
     transport::grpc::protocol::{
         headers::{self, BASE64},
         status::cut,

@@ -8,7 +8,7 @@ use prost_reflect::MethodDescriptor;
 use prost_types::method_options::IdempotencyLevel;
 
 use super::{format::Format, request::VERSION};
-use crate::status::{Result, Status};
+use crate::message::{Result, Status};
 
 /// Returns whether a method may be called with GET.
 pub(super) fn allows(method: &MethodDescriptor) -> bool {

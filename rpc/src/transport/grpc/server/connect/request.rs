@@ -15,14 +15,12 @@ use http::{
 use http_body::Body as HttpBody;
 
 use super::format::Format;
-use crate::call::{Amount, Part};
-use crate::transport::grpc::protocol::BodyError;
 use crate::{
-    call::{BodyStream, check_size},
-    status::{Result, Status},
-    transcode::Transcoder,
+    call::{Amount, BodyStream, Part, check_size},
+    introspection::transcode::Transcoder,
+    message::{Result, Status},
     transport::grpc::protocol::{
-        Inbound, Requests,
+        BodyError, Inbound, Requests,
         headers::{GRPC_ENCODING, GRPC_TIMEOUT},
         timeout,
     },

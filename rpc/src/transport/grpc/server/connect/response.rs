@@ -20,15 +20,16 @@ use super::{
 };
 use crate::{
     call::{Body, Response, check_size},
-    metadata::Metadata,
+    introspection::transcode::Transcoder,
+    message::{Metadata, Result, SizeLimits, Status},
     server::{panicked, too_many_trailers},
-    status::{Result, Status},
-    transcode::Transcoder,
-    transport::grpc::protocol::encoding::{Encoding, MIN_COMPRESSED_BYTES},
-};
-use crate::{
-    size_limits::SizeLimits,
-    transport::grpc::{protocol::status as grpc_status, server::web::trailers_frame},
+    transport::grpc::{
+        protocol::{
+            encoding::{Encoding, MIN_COMPRESSED_BYTES},
+            status as grpc_status,
+        },
+        server::grpc_web::trailers_frame,
+    },
 };
 
 /// Body of a response.

@@ -9,12 +9,11 @@ use std::{
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
 use crate::{
-    call::Method,
-    dispatch::BoxFuture,
-    proto::partition,
+    call::{BoxFuture, Method},
+    encoding::partition,
+    introspection::transcode::{Transcoder, descriptors, find_method},
+    message::{Result, Status},
     server::Router,
-    status::{Result, Status},
-    transcode::{Transcoder, descriptors, find_method},
 };
 
 pub(crate) struct ConnectProtocol {

@@ -1,0 +1,211 @@
+//! [`Delivery`]: follows one call from its caller to the answer of the server.
+//!
+//! The delivery travels in the request, so layers need not know it. Every channel on the way adds the call to the account of its
+//! [`Destination`].
+
+use std::{
+    future::pending,
+    sync::{Arc, Mutex, OnceLock, atomic::Ordering},
+    task::Waker,
+};
+
+use smallvec::SmallVec;
+use tokio::sync::Notify;
+
+use super::{
+    account::{Account, QueueKey},
+    backlog::Backlog,
+    exit::Watched,
+    flush::Deliveries,
+    position::{Position, Turn},
+};
+use crate::{
+    call::{connection::Destination, observe},
+    message::{Result, Status},
+    platform::{Handle, lock},
+};
+
+impl Deliveries {
+    /// Lets a call of any kind pass the channel. Only a one-way call has a delivery.
+    ///
+    /// # Errors
+    /// Returns `FAILED_PRECONDITION` if the channel is closed.
+    #[inline]
+    pub(crate) fn admit(self: &Arc<Self>, delivery: Option<Arc<Delivery>>) -> Result<()> {
+        if let Some(delivery) = delivery {
+            delivery.add_to(self);
+        }
+        self.check_open()
+    }
+}
+
+/// A one-way call. It ends when this value is dropped.
+pub(crate) struct Delivery {
+    /// The destination of the caller's handle, whose queues order the call.
+    destination: Destination,
+    /// All destinations of the call, and its number in each.
+    entries: Mutex<SmallVec<(Destination, u64), 3>>,
+    handles: Mutex<SmallVec<Arc<Deliveries>, 2>>,
+    /// Runtime that completes the call. Set when the request is queued.
+    runtime: Mutex<Option<Handle>>,
+    on_queued: Notify,
+    failure: OnceLock<Status>,
+    /// `None` if the call has no order to keep.
+    queue: Option<QueueKey>,
+    /// Taken when the call reaches a transport or a backlog. An earlier position would let concurrent callers wait for each other's layers.
+    position: OnceLock<Arc<Position>>,
+    /// Set if a failure that no flush reports changes the exit code.
+    watched: Option<Watched>,
+}
+
+impl Delivery {
+    /// Begins a call through a handle. It keeps its order among the calls with the same `queue`.
+    pub(crate) fn new(handle: &Arc<Deliveries>, queue: Option<QueueKey>) -> Arc<Self> {
+        let destination = handle.destination();
+        // A server has no handle of its connected peers that it could close, and learns of their departure through events.
+        let is_connected_peer = destination.with_parents().all(Destination::is_one_of_many);
+        let this = Arc::new(Self {
+            destination: destination.clone(),
+            entries: Mutex::default(),
+            handles: Mutex::default(),
+            runtime: Mutex::default(),
+            on_queued: Notify::new(),
+            failure: OnceLock::new(),
+            // Without a runtime, the caller waits for each call.
+            queue: queue.filter(|_| Handle::try_current().is_ok()),
+            position: OnceLock::new(),
+            watched: (!is_connected_peer).then(Watched::new).flatten(),
+        });
+        this.add_to(handle);
+        this
+    }
+
+    /// Records a call that has failed before it was queued.
+    pub(crate) fn dropped(&self, path: &str, status: Status) {
+        observe::oneway_dropped(path, &status);
+        self.failed(status);
+    }
+
+    /// Records a call that has failed, although the server may have accepted it.
+    pub(crate) fn failed(&self, status: Status) {
+        let _ = self.failure.set(status);
+    }
+
+    /// Lets the caller continue, and `runtime` complete the call.
+    pub(crate) fn queued(&self, runtime: Handle) {
+        *lock(&self.runtime) = Some(runtime);
+        self.on_queued.notify_one();
+    }
+
+    /// Begins an attempt on a connection. Returns `None` if the call has no order to keep, or has its turn already.
+    pub(crate) fn turn(&self, connection: &Destination) -> Option<Turn> {
+        Arc::clone(self.position()?).turn(connection)
+    }
+
+    /// Returns the function with which a transport reports that no later request on its connection can overtake this one.
+    pub(crate) fn on_sent(delivery: Option<Arc<Self>>) -> impl FnOnce() + use<> {
+        let position = delivery.and_then(|delivery| delivery.position.get().cloned());
+        move || {
+            if let Some(position) = position {
+                position.sent();
+            }
+        }
+    }
+
+    /// Returns whether the call keeps its order.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// Forgets an earlier attempt, which may have been queued and then refused at once.
+    pub(crate) fn begin_attempt(&self) {
+        *lock(&self.runtime) = None;
+    }
+
+    pub(crate) async fn until_queued(&self) -> Handle {
+        loop {
+            if let Some(runtime) = lock(&self.runtime).take() {
+                return runtime;
+            }
+            self.on_queued.notified().await;
+        }
+    }
+
+    /// Checks that a call that was handled has kept its order.
+    pub(crate) fn check_order(&self) -> Result<()> {
+        match self.position.get() {
+            Some(position) if position.is_in_doubt.load(Ordering::Relaxed) => Err(Status::aborted(
+                "it was handled, but possibly out of order, because a call had to be sent again or on another connection",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn position(&self) -> Option<&Arc<Position>> {
+        let key = self.queue?;
+        Some(self.position.get_or_init(|| {
+            let queue = Account::of(&self.destination).queue(key);
+            Position::last_in(queue)
+        }))
+    }
+
+    /// Never resolves unless the caller also calls other members or peers.
+    pub(crate) async fn enter_backlog(&self, message_bytes: usize) -> Result<Backlog> {
+        let stalled = lock(&self.handles)
+            .iter()
+            .flat_map(|handle| handle.destination().with_parents())
+            .find(|destination| destination.is_one_of_many())
+            .cloned();
+        let (Some(stalled), Ok(_)) = (stalled, Handle::try_current()) else {
+            return pending().await;
+        };
+        let backlog = Backlog::enter(stalled, message_bytes).await?;
+        // The next call of this caller must not get an earlier position.
+        self.position();
+        Ok(backlog)
+    }
+
+    fn add_to(&self, handle: &Arc<Deliveries>) {
+        let mut handles = lock(&self.handles);
+        if !handles.iter().any(|known| Arc::ptr_eq(known, handle)) {
+            handles.push(Arc::clone(handle));
+            handle.own_calls.fetch_add(1, Ordering::Relaxed);
+            self.enter(handle.destination());
+        }
+    }
+
+    /// Enters the call at a destination, and at all larger ones.
+    pub(crate) fn enter(&self, destination: &Destination) {
+        let mut entries = lock(&self.entries);
+        for destination in destination.with_parents() {
+            if !entries.iter().any(|(known, _)| known == destination) {
+                let number = Account::of(destination).begin();
+                entries.push((destination.clone(), number));
+            }
+        }
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        self.position.take();
+        let (failure, entries) = (self.failure.get(), lock(&self.entries));
+        if let Some(status) = failure {
+            for handle in &*lock(&self.handles) {
+                handle.own_failures.fetch_add(1, Ordering::Relaxed);
+            }
+            if self.watched.is_some() {
+                Account::record_loss(entries.iter().map(|(destination, _)| destination), status);
+            }
+        }
+        for (destination, number) in &*entries {
+            let flushes = Account::of(destination).end(*number, failure);
+            flushes.into_iter().for_each(Waker::wake);
+        }
+        for handle in &*lock(&self.handles) {
+            if handle.own_calls.fetch_sub(1, Ordering::Release) == 1 {
+                handle.own_calls_ended.notify_waiters();
+            }
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! [`carry`]: owns a one-way call from its dispatch to the answer of the server.
+
+use std::{pin::pin, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::{
+    call::{Expiry, Request, Response, Side, oneway::Delivery},
+    message::{Result, Status},
+    platform::Handle,
+};
+
+/// Runs `call` until its request is queued, and then in a task.
+///
+/// # Errors
+/// Returns the status of a call that has failed before it was queued.
+pub(super) async fn carry<F>(
+    delivery: &Arc<Delivery>,
+    mut request: Request,
+    call: impl FnOnce(Request) -> F + Send + 'static,
+) -> Result<()>
+where
+    F: Future<Output = Result<Response>> + Send,
+{
+    request.state.attach(delivery);
+    let (method, deadline) = (request.method.clone(), request.deadline);
+    let message_bytes = request.body.as_one().map_or(0, Bytes::len);
+    let mut call = Box::pin(async move {
+        let mut body = call(request).await?.body;
+        while body.next().await.transpose()?.is_some() {}
+        Ok(())
+    });
+    let (runtime, backlog) = tokio::select! {
+        biased;
+        result = &mut call => return result.and_then(|()| delivery.check_order()),
+        runtime = delivery.until_queued() => (runtime, None),
+        backlog = delivery.enter_backlog(message_bytes) => (Handle::current(), Some(backlog?)),
+    };
+    let carried = Carried(Some(Arc::clone(delivery)));
+    runtime.spawn(async move {
+        let result = async {
+            // The timer belongs to the runtime of the task. The caller may have none.
+            let mut expiry = Expiry::new(method.clone(), Side::Client, deadline, None)?;
+            if let (Some(backlog), Some(delivery)) = (backlog, &carried.0) {
+                tokio::select! {
+                    biased;
+                    _ = delivery.until_queued() => backlog.leave(),
+                    result = expiry.run(call.as_mut()) => return result,
+                }
+            }
+            expiry.run(pin!(call)).await
+        }
+        .await;
+        carried.end(method.path(), result);
+    });
+    Ok(())
+}
+
+/// A call in its task. It fails if the task is dropped, because the runtime ends.
+struct Carried(Option<Arc<Delivery>>);
+
+impl Carried {
+    fn end(mut self, path: &str, result: Result<()>) {
+        let Some(delivery) = self.0.take() else {
+            return;
+        };
+        match result.and_then(|()| delivery.check_order()) {
+            Ok(()) => {}
+            Err(status) if status.was_accepted() => {
+                tracing::debug!(path, %status, "a one-way call failed");
+                delivery.failed(status);
+            }
+            Err(status) => delivery.dropped(path, status),
+        }
+    }
+}
+
+impl Drop for Carried {
+    fn drop(&mut self) {
+        if let Some(delivery) = &self.0 {
+            let ended = Status::unavailable("the task that carried the call was ended");
+            delivery.failed(ended);
+        }
+    }
+}

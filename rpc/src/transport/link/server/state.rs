@@ -1,0 +1,466 @@
+//! State of a server's connection, shared by the tasks of its streams.
+
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, Weak,
+    atomic::{AtomicBool, Ordering},
+};
+
+use crate::{
+    call::{
+        Body, CallMemory, Dispatch, Encoding, Method, Request, encoding,
+        oneway::{STALLED_AFTER, Sequencer, SlotGuard},
+    },
+    message::{Codec, Priority, SizeLimits, Status, agreement::Claim},
+    platform::{Instant, lock, text::OneLine},
+    server::{
+        Execution,
+        admission::{CallPermit, CheckedCall, Rank},
+        execute,
+        peers::Session,
+    },
+    transport::link::{
+        budget::Budget,
+        compression,
+        io::{CloseCode, Link},
+        lane::{Outbox, Wake},
+        limits::{MAX_LANES_PER_CONNECTION, MAX_UNREAD_STREAMS},
+        ping::{HELLO_ID, put_pong},
+        services::Services,
+        silence::while_heard,
+        wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
+    },
+};
+use futures_util::future::AbortRegistration;
+use tokio::sync::{Notify, SetOnce};
+
+use super::{
+    calls::{Calls, Limits, ServedPeer},
+    unread::Unread,
+    uploads::Uploads,
+};
+
+/// Direction of the calls on a connection.
+#[cfg_attr(
+    not(feature = "iroh"),
+    allow(dead_code, reason = "only iroh has both directions")
+)]
+pub(crate) enum Direction {
+    /// The first frame decides. The function receives the hello, if it contains an offer.
+    Unknown(Box<dyn FnOnce(Option<Hello>) -> Self + Send>),
+    /// Only the peer calls.
+    Forward,
+    /// The peer has dialled, and takes calls too. The function returns whether such calls are in flight.
+    Both(Session, Box<dyn Fn() -> bool + Send>),
+    /// This side has dialled. Its client watches the peer. The cell receives the result of the drain.
+    Reverse(Arc<SetOnce<CloseCode>>),
+}
+
+/// State of one connection.
+pub(super) struct State<L: Link, D> {
+    pub(super) link: L,
+    pub(super) dispatch: Arc<D>,
+    pub(super) limits: Limits,
+    pub(super) sizes: SizeLimits,
+    pub(super) budget: Budget,
+    pub(super) calls: Calls,
+    pub(super) uploads: Uploads,
+    pub(super) unread: Unread,
+    /// The one-way calls of each priority.
+    sequencers: [OnceLock<Sequencer>; Priority::ALL.len()],
+    services: Services,
+    direction: Mutex<Direction>,
+    /// Send queues of the lanes that are open.
+    lanes: Mutex<Vec<Weak<Outbox>>>,
+    has_announced_drain: AtomicBool,
+    is_draining: AtomicBool,
+    is_drained: AtomicBool,
+    /// Whether a lane ended before the client had acknowledged all responses.
+    has_lost_responses: AtomicBool,
+    /// Notified when a subscriber has not taken the end of its stream in time.
+    pub(super) on_cut: Notify,
+}
+
+impl<L: Link, D: Dispatch> State<L, D> {
+    pub(super) fn new(
+        (link, direction): (L, Direction),
+        dispatch: Arc<D>,
+        services: Services,
+        limits: Limits,
+        peer: Arc<ServedPeer>,
+    ) -> Self {
+        Self {
+            budget: Budget::of_server(Arc::clone(&peer.caller), {
+                let link = link.clone();
+                move |streams| link.make_room(streams.min(MAX_UNREAD_STREAMS))
+            }),
+            link,
+            sizes: dispatch.terminal().size_limits(),
+            dispatch,
+            limits,
+            calls: Calls::new(limits, peer),
+            services,
+            direction: Mutex::new(direction),
+            lanes: Mutex::default(),
+            uploads: Uploads::new(),
+            unread: Unread::default(),
+            sequencers: Default::default(),
+            has_announced_drain: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
+            is_drained: AtomicBool::new(false),
+            has_lost_responses: AtomicBool::new(false),
+            on_cut: Notify::new(),
+        }
+    }
+
+    /// Passes a request to the services.
+    #[inline]
+    pub(super) fn call(&self, request: Request, admitted: Admitted) -> Execution {
+        match admitted.guard {
+            Some(guard) => self.call_in_order(request, admitted.call.memory, guard),
+            None => self.call_now(request, admitted.call.memory),
+        }
+    }
+
+    #[inline(never)]
+    fn call_in_order(
+        &self,
+        mut request: Request,
+        memory: CallMemory,
+        guard: SlotGuard,
+    ) -> Execution {
+        request.state.rare_mut().oneway.slot = Some(Arc::clone(&guard.0));
+        let link = self.link.clone();
+        self.call_now(request, memory).wrap(async move |mut call| {
+            let (SlotGuard(slot), mut awaited) = (&guard, None);
+            // The head of a call never arrives if its stream was reset early. The client usually reports that.
+            while let gap @ Some(_) = slot.first_gap() {
+                if std::mem::replace(&mut awaited, gap) == gap {
+                    slot.skip_gaps();
+                }
+                Box::pin(while_heard(&link, STALLED_AFTER, slot.no_gaps())).await;
+            }
+            slot.in_order(std::pin::Pin::new(&mut call)).await
+        })
+    }
+
+    #[inline]
+    fn call_now(&self, request: Request, memory: CallMemory) -> Execution {
+        if compression::is_announced(&request.metadata) {
+            return self.call_compressed(request, memory);
+        }
+        execute(request, Some(memory), |request| {
+            self.dispatch.dispatch_owned(request)
+        })
+    }
+
+    #[inline(never)]
+    fn call_compressed(&self, request: Request, mut memory: CallMemory) -> Execution {
+        let mut intake = memory.intake(request.method.descriptor());
+        memory.keep(&mut intake);
+        execute(request, Some(memory), |request| {
+            Box::pin(compression::serve(
+                Arc::clone(&self.dispatch),
+                intake,
+                request,
+            )) as _
+        })
+    }
+
+    pub(super) fn join_sequence(&self, priority: Priority, number: u64) -> Option<SlotGuard> {
+        self.sequencers[usize::from(priority.number())]
+            .get_or_init(Sequencer::default)
+            .join_at(number)
+    }
+
+    pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
+        lock(&self.direction)
+    }
+
+    /// Returns whether this side has calls in flight to the client.
+    fn is_calling(&self) -> bool {
+        matches!(&*self.direction(), Direction::Both(_, is_busy) if is_busy())
+    }
+
+    /// Handles the first frame of a stream. The lock keeps other streams from starting a handler
+    /// before the first of these frames has taken effect.
+    pub(super) fn on_first_frame(&self, hello: Option<Hello>) {
+        let offer = hello.filter(|hello| hello.max_calls > 0);
+        let is_withdrawn = offer.as_ref().is_some_and(|hello| hello.draining);
+        let mut direction = self.direction();
+        *direction = match std::mem::replace(&mut *direction, Direction::Forward) {
+            Direction::Unknown(begin) => begin(offer),
+            known => known,
+        };
+        if let Direction::Both(session, _) = &*direction
+            && is_withdrawn
+        {
+            session.withdraw();
+        }
+    }
+
+    /// Creates the request of a Request frame for its [`method`](Self::method) and its [`deadline`].
+    pub(super) fn request(
+        &self,
+        (method, deadline): (Method, Option<Instant>),
+        head: RequestHead<'_>,
+        codec: Codec,
+        body: Body,
+    ) -> Request {
+        let known = method.descriptor();
+        let mut request = Request {
+            metadata: head.metadata,
+            deadline,
+            peer: self.link.peer(),
+            sizes: self.sizes,
+            ..Request::of(method, codec, head.priority, body)
+        };
+        if let Some(known) = known {
+            request.resolve_to(known);
+        }
+        if !head.claim.is_empty() {
+            request.set_claim(Some(Claim::received(head.claim)));
+        }
+        if head.is_forwarded {
+            request.state.rare_mut().is_forwarded = true;
+        }
+        request
+    }
+
+    /// Returns the method of a Request frame.
+    ///
+    /// # Errors
+    /// No service in the hello has a method with this number.
+    #[inline]
+    pub(super) fn method(&self, head: &RequestHead<'_>) -> Result<Method, WireError> {
+        match head.method {
+            MethodRef::Number(number) => self
+                .services
+                .method(number)
+                .map(Method::Known)
+                .ok_or(WireError::Malformed("method number")),
+            MethodRef::Path(path) => Ok(self
+                .dispatch
+                .terminal()
+                .resolve(path)
+                .map_or_else(|| Method::Path(path.into()), Method::Known)),
+        }
+    }
+
+    /// Returns the first hello of a lane. It is created on demand, so that a connection does not store the names of all services.
+    pub(super) fn first_hello(&self) -> Hello {
+        let max_metadata_bytes = self.sizes.metadata_bytes();
+        let encodings = match Encoding::ALL {
+            [] => Vec::new(),
+            all => encoding::names(all).into_bytes(),
+        };
+        Hello {
+            services: self.services.names(),
+            service_ids: self.services.ids(),
+            max_metadata_bytes: (max_metadata_bytes > SizeLimits::new().metadata_bytes())
+                .then_some(max_metadata_bytes),
+            encodings,
+            ..self.hello_without_services()
+        }
+    }
+
+    fn hello_without_services(&self) -> Hello {
+        Hello {
+            version: u32::from(wire::VERSION),
+            max_calls: self.limits.max_calls,
+            draining: self.has_announced_drain.load(Ordering::Acquire),
+            ..Hello::default()
+        }
+    }
+
+    /// Admits a new call while `calls` calls are in flight on this connection. `message_bytes` have arrived with its head.
+    ///
+    /// # Errors
+    /// Returns the reason why the call is refused.
+    #[inline]
+    pub(super) fn admit(
+        &self,
+        calls: usize,
+        (method, head): (&Method, &RequestHead<'_>),
+        order: Option<u64>,
+        message_bytes: usize,
+    ) -> Result<Admitted, Status> {
+        // A refused call joins its sequence too, so that it leaves no gap.
+        let join = |number| {
+            self.join_sequence(head.priority, number)
+                .ok_or_else(overtaken)
+        };
+        let guard = order.map(join).transpose()?;
+        let is_taken = match &guard {
+            Some(SlotGuard(slot)) => slot.take(|| self.is_draining()),
+            None => !self.is_draining(),
+        };
+        if !is_taken {
+            let status = Status::unavailable("the server is shutting down and takes no new calls");
+            return Err(status.with_not_accepted());
+        }
+        let arrived_bytes = head.metadata.size_bytes() + message_bytes;
+        let call = self
+            .calls
+            .admit(calls, method.descriptor(), arrived_bytes)?;
+        Ok(Admitted { call, guard })
+    }
+
+    /// Counts a call as in flight until the guard is dropped.
+    ///
+    /// # Errors
+    /// The id is in use.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        id: RequestId,
+        rank: Rank,
+        is_new: bool,
+    ) -> Result<ActiveCall<L, D>, WireError> {
+        let serial = self.calls.begin(id, is_new)?;
+        Ok(ActiveCall {
+            state: Arc::clone(self),
+            id,
+            serial,
+            permit: self.calls.peer.caller.enter(rank),
+        })
+    }
+
+    /// Adds a lane.
+    ///
+    /// # Errors
+    /// The connection has [`MAX_LANES_PER_CONNECTION`] lanes already.
+    pub(super) fn add_lane(&self, outbox: &Arc<Outbox>) -> Result<(), WireError> {
+        let mut lanes = lock(&self.lanes);
+        lanes.retain(|lane| lane.strong_count() > 0);
+        if lanes.len() >= MAX_LANES_PER_CONNECTION {
+            return Err(WireError::Unexpected(
+                "lane: the connection has as many as it may have",
+            ));
+        }
+        lanes.push(Arc::downgrade(outbox));
+        Ok(())
+    }
+
+    /// Returns the send queues of all open lanes.
+    pub(super) fn lanes(&self) -> Vec<Arc<Outbox>> {
+        lock(&self.lanes).iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Refuses new calls and announces the shutdown to the client on all lanes.
+    pub(super) fn begin_drain(&self) {
+        self.is_draining.store(true, Ordering::Release);
+        self.announce_drain();
+    }
+
+    pub(super) fn announce_drain(&self) {
+        self.has_announced_drain.store(true, Ordering::Release);
+        let hello = self.hello_without_services();
+        for outbox in self.lanes() {
+            outbox.put(Wake::Now, |out| put_pong(out, HELLO_ID, Some(&hello)));
+            outbox.wake();
+        }
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the server is shutting down and the calls in both directions have ended.
+    ///
+    /// The lanes end then, and not earlier: a late call on an ended lane waits for the end of the
+    /// connection to learn that it has not begun. For the same reason, later calls of this side do not count.
+    pub(super) fn is_drained(&self) -> bool {
+        self.is_draining() && self.calls.len() == 0 && {
+            let is_idle = !self.is_calling();
+            self.is_drained.fetch_or(is_idle, Ordering::Relaxed) || is_idle
+        }
+    }
+
+    pub(super) fn end_lanes_if_drained(&self) {
+        if self.is_drained() {
+            self.wake_lanes();
+        }
+    }
+
+    pub(super) fn wake_lanes(&self) {
+        self.lanes().iter().for_each(|lane| lane.wake());
+    }
+
+    /// Records that a lane has ended before the client had acknowledged all responses.
+    pub(super) fn on_lost_responses(&self) {
+        self.has_lost_responses.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the code for closing the connection after all calls have ended.
+    ///
+    /// [`CloseCode::Drained`] tells the client that calls without a response were never begun. This is only certain if the client has
+    /// received all responses.
+    pub(super) fn drained_code(&self) -> CloseCode {
+        if self.has_lost_responses.load(Ordering::Relaxed) {
+            CloseCode::Shutdown
+        } else {
+            CloseCode::Drained
+        }
+    }
+
+    /// Closes the connection because the client violated the protocol.
+    pub(super) fn break_protocol(&self, error: &WireError) {
+        tracing::warn!(peer = %self.link.peer(), error = %OneLine(&error), "the peer broke the protocol: closing its connection");
+        self.link.close(CloseCode::Protocol, &error.to_string());
+    }
+}
+
+#[cold]
+fn overtaken() -> Status {
+    Status::aborted("the one-way call was dropped, because later calls had stopped waiting for it")
+        .with_not_accepted()
+}
+
+/// Returns the deadline that the caller has sent. A timeout that exceeds the range of the clock is treated as no deadline.
+#[inline]
+pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
+    head.timeout
+        .and_then(|timeout| Instant::now().checked_add(timeout))
+}
+
+/// A call that may begin.
+pub(super) struct Admitted {
+    pub(super) call: CheckedCall,
+    guard: Option<SlotGuard>,
+}
+
+/// Guard of a call in flight.
+pub(super) struct ActiveCall<L: Link, D: Dispatch> {
+    pub(super) state: Arc<State<L, D>>,
+    id: RequestId,
+    serial: u64,
+    permit: CallPermit,
+}
+
+impl<L: Link, D: Dispatch> ActiveCall<L, D> {
+    pub(super) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    /// Records that a new call waits, and returns the signal of its cancellation.
+    pub(super) fn on_wait(&self) -> AbortRegistration {
+        self.state
+            .calls
+            .on_wait(self.id, || self.state.wake_lanes())
+    }
+
+    /// Frees the place of the peer, which may call again as soon as it has the response.
+    pub(super) fn free_place(&self) {
+        self.permit.release();
+    }
+}
+
+impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
+    fn drop(&mut self) {
+        // A lane that is woken must find the place free.
+        self.permit.release();
+        if self.state.calls.end(self.id, self.serial) {
+            self.state.wake_lanes();
+        }
+        self.state.end_lanes_if_drained();
+    }
+}

@@ -1,0 +1,211 @@
+//! Serves a call on its own stream, and writes responses to streams.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::OptionFuture;
+
+use super::state::{State, deadline};
+use crate::{
+    call::{Body, Dispatch, Response, Subscribed, observe},
+    message::{Metadata, Status},
+    platform::{Instant, sleep_until, wake_worker},
+    server::too_many_trailers,
+    transport::link::{
+        io::{Link, SendHalf, StreamCode},
+        stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority},
+        wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
+    },
+};
+
+/// Serves the call whose Request frame was read from the stream. `has_answered` is set when only the acknowledgement is missing.
+pub(super) async fn serve<L: Link, D: Dispatch>(
+    state: Arc<State<L, D>>,
+    mut send: L::Send,
+    mut reader: FrameReader<L::Recv>,
+    (header, head): (Header, Bytes),
+    has_answered: &AtomicBool,
+) {
+    let Some(codec) = header.codec else {
+        return;
+    };
+    let begun = RequestHead::decode_within(&head, state.sizes).and_then(|head| {
+        if header.id.0 == [0; 16] {
+            return Err(WireError::RequestId);
+        }
+        let method = state.method(&head)?;
+        // Checked first, so that the call itself does not count.
+        let active = match state.admit(state.calls.len(), (&method, &head), head.order, 0) {
+            Ok(admitted) => Ok((state.begin(header.id, admitted.call.rank, false)?, admitted)),
+            // A refused call takes no place from others while its client reads the status.
+            Err(status) => Err(status),
+        };
+        Ok((active, method, head))
+    });
+    let (active, method, head) = match begun {
+        Ok(begun) => begun,
+        Err(error) => {
+            send.reset(StreamCode::Protocol);
+            return state.break_protocol(&error);
+        }
+    };
+    set_priority(&mut send, head.priority);
+    // Resolves when the client cancels the call, or when it has acknowledged the complete response.
+    let stopped = send.stopped();
+    tokio::pin!(stopped);
+    let mut writer = CallWriter::new(send, header.id, codec, state.budget.clone());
+    writer.sizes = state.sizes;
+    let (active, mut admitted) = match active {
+        Ok(active) => active,
+        Err(status) => {
+            reader.stop(StreamCode::Done);
+            if write_status(&mut writer, &status).await {
+                stopped.await;
+            }
+            return;
+        }
+    };
+    let target = (method.clone(), deadline(&head));
+    let mut request = state.request(target, head, codec, Body::empty());
+    let mut intake = admitted.call.memory.intake(request.method.descriptor());
+    admitted.call.memory.keep(&mut intake);
+    let shape = request.method.descriptor().map(|it| it.shape);
+    let single = shape.is_some_and(|it| !it.client_streams());
+    let (link, budget, caller) = (&state.link, &state.budget, &state.calls.peer.caller);
+    let upload = state
+        .unread
+        .add(link, budget, caller.memory(), admitted.call.is_critical);
+    if !single {
+        state.uploads.add(&upload, link, budget, caller);
+    }
+    (reader.intake, reader.upload) = (Some(intake), Some(Arc::clone(&upload)));
+    let evicted = || upload.evicted.wait();
+    request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
+    let deadline = request.deadline;
+    let subscribed = shape
+        .filter(|it| it.server_streams())
+        .map(|_| Subscribed::default());
+    if subscribed.is_some() {
+        request
+            .state
+            .rare_mut()
+            .streams
+            .subscribed
+            .clone_from(&subscribed);
+    }
+    // A handler with one request does this when its message has arrived.
+    if !single {
+        wake_worker().await;
+    }
+    let call = state.call(request, admitted);
+    if header.oneway {
+        // The client stops reading immediately. For a one-way call this is no cancellation.
+        select! {
+            _ = call => {}
+            status = evicted() => observe::oneway_dropped(method.path(), status),
+        }
+        return writer.finish();
+    }
+    let mut late = pin!(sleep_past(deadline));
+    let result = select! {
+        result = call => result,
+        status = evicted() => Err(status.clone()),
+        // The client cancelled the call. This drops the handler.
+        () = &mut stopped => return,
+        () = &mut late => return,
+    };
+    let is_answered = result.is_ok();
+    let response = async {
+        match result {
+            Ok(response) => write_response(&mut writer, response).await,
+            Err(status) => write_status(&mut writer, &status).await,
+        }
+    };
+    let sent = async {
+        select! {
+            is_written = response => if is_written {
+                has_answered.store(true, Relaxed);
+                stopped.await;
+            },
+            () = &mut stopped => {}
+            // If the client does not read, the stream of the response is never polled and cannot end at its own deadline.
+            () = late => {}
+            _ = evicted(), if is_answered => {}
+        }
+    };
+    select! {
+        () = sent => {}
+        Some(()) = OptionFuture::from(subscribed.as_ref().map(Subscribed::overdue)) => {
+            drop(active);
+            // The client may not even have the head of the response.
+            state.on_lost_responses();
+            state.on_cut.notify_one();
+        }
+    }
+}
+
+/// Sleeps until [`STATUS_TIMEOUT`] after the deadline, or forever without a deadline.
+pub(super) async fn sleep_past(deadline: Option<Instant>) {
+    match deadline.and_then(|deadline| deadline.checked_add(STATUS_TIMEOUT)) {
+        Some(end) => sleep_until(end).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Maximum time after the deadline of a call for sending its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Writes a response and the explicit end of the call, and finishes the stream.
+///
+/// Returns `false` if that is impossible, because the client has cancelled the call, does not read the response, or is gone. The stream is
+/// reset when the writer is dropped.
+async fn write_response<S: SendHalf>(writer: &mut CallWriter<S>, response: Response) -> bool {
+    let Response { metadata, body } = response;
+    writer.put(FrameType::Response, |out| {
+        ResponseHead::encode(&metadata, &Metadata::new(), out);
+    });
+    let status = match writer.write_body(body).await {
+        Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => {
+            writer.put_end(&trailers);
+            return finish(writer).await;
+        }
+        Ok(_) => too_many_trailers(),
+        // A call with a response was accepted.
+        Err(WriteError::Status(status)) => status.with_accepted(),
+        Err(WriteError::Broken(_)) => return false,
+    };
+    write_status(writer, &status).await
+}
+
+/// Writes the result of a call on a lane to a stream of its own, which must begin with a Response.
+pub(super) async fn write_late<S: SendHalf>(
+    writer: &mut CallWriter<S>,
+    result: Result<Response, Status>,
+) -> bool {
+    match result {
+        Ok(response) => write_response(writer, response).await,
+        Err(status) => {
+            writer.put(FrameType::Response, ResponseHead::announce_failure);
+            write_status(writer, &status.with_accepted()).await
+        }
+    }
+}
+
+async fn write_status<S: SendHalf>(writer: &mut CallWriter<S>, status: &Status) -> bool {
+    writer.put_status(status).await.is_ok() && finish(writer).await
+}
+
+async fn finish<S: SendHalf>(writer: &mut CallWriter<S>) -> bool {
+    let is_written = writer.flush().await.is_ok();
+    if is_written {
+        writer.finish();
+    }
+    is_written
+}
