@@ -9,7 +9,7 @@ use blixard_rpc_build::{
 };
 
 fn main() {
-    let folders = ["grpc/interop", "calls/message", "../../services/proto"];
+    let folders = ["transport/grpc/interop", "message", "../../services/proto"];
     let files = [
         "depot.proto",
         "library.proto",
@@ -43,7 +43,7 @@ fn main() {
         .out_dir(out + "/imported")
         .compile(
             ["shop/v1/shop.proto", "bare.proto"],
-            ["grpc/imported/proto"],
+            ["transport/grpc/imported/proto"],
         )
         .expect("the traits are written");
 }

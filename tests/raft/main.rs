@@ -1,4 +1,5 @@
-//! The Raft transport without a node: messages, snapshots, stores and the adapter for TiKV's engine.
+//! The engines of Raft without a node: commands, stores and the adapter for TiKV's engine. `tests/framework/transport/raft` tests the
+//! transport itself.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -7,4 +8,3 @@ mod killed_store;
 mod maintenance;
 mod started;
 mod tikv;
-mod transport;

@@ -50,7 +50,7 @@ pub(super) fn deadline(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses whole numbers with units, such as `1h30m`. This is a subset of the grammar in
-/// `rpc/src/duration.rs`, whose parser every user of the macros would otherwise have to compile.
+/// `rpc/src/platform/duration.rs`, whose parser every user of the macros would otherwise have to compile.
 fn duration(mut text: &str) -> Option<Duration> {
     let mut units = TIME_UNITS.iter();
     let mut micros = 0_u64;

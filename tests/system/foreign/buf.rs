@@ -34,7 +34,7 @@ fn a_service_with_good_names() {
 #[test]
 fn the_form_of_all_that_can_be_printed() {
     let Some(buf) = buf() else { return };
-    let folder = root().join("tests/framework/calls/message");
+    let folder = root().join("tests/framework/message");
     check(
         &buf,
         &folder,

@@ -5,7 +5,7 @@
 mod buf;
 mod buf_curl;
 mod everyday;
-#[path = "../../framework/calls/message/schema/named.rs"]
+#[path = "../../framework/message/schema/named.rs"]
 mod named;
 mod node;
 mod node_certificates;

@@ -1,0 +1,4 @@
+//! Reflection, and the conversion of messages to JSON.
+
+mod reflection;
+mod transcode;

@@ -1,0 +1,5 @@
+//! Layers of clients and servers.
+
+mod chain;
+mod roles;
+mod telemetry;

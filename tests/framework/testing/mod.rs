@@ -1,0 +1,3 @@
+//! The tools for the tests of users. `rpc/tests/simulation` tests the simulation.
+
+mod faults;
