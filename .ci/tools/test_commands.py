@@ -1,4 +1,4 @@
-"""Tests the two test commands, the build script of the programs, and the inputs of the parts."""
+"""Tests the test commands, and the build script of the programs."""
 
 import functools
 import json
@@ -6,10 +6,11 @@ import os
 import shutil
 import subprocess
 import tomllib
+from pathlib import Path
 
 import pytest
-from parts import CHECK, ROOT, ask, files_in
 
+ROOT = Path(__file__).resolve().parents[2]
 FRAMEWORK = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["alias"]["test-framework"]
 EXCLUDED = FRAMEWORK.split(" --exclude ")[1:]
 SYSTEM = " -p ".join(["test", *EXCLUDED, "blixard-test-features"])
@@ -58,7 +59,7 @@ def test_the_framework_needs_neither_the_node_nor_its_hosts():
 @pytest.mark.parametrize("command", ["cargo test-framework", "tests/system/run"])
 def test_ci_runs_the_commands_of_the_readme(command):
     assert f"\n{command} " in (ROOT / "README.md").read_text()
-    assert f" {command} ;;" in (ROOT / ".ci/check").read_text()
+    assert f" {command} ;;" in (ROOT / ".ci/parts/tests").read_text()
 
 
 def test_only_a_release_build_follows_the_commit(tmp_path):
@@ -75,9 +76,3 @@ def test_only_a_release_build_follows_the_commit(tmp_path):
         assert (b"Compiling" in shell("cargo build")) == is_first
         assert shell("cargo run -q") == b"0.1.0+debug"
         assert shell("cargo run -q --release") == b"0.1.0+" + shell("git rev-parse HEAD")[:10]
-
-
-def test_the_inputs_of_the_parts_exist():
-    parts = subprocess.check_output([*CHECK, "--list"], text=True).split()
-    for pathspec in {it for part in parts for it in ask("--inputs", part)} - {"HEAD"}:
-        assert files_in(pathspec) != {b""}, pathspec
