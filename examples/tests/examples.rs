@@ -100,7 +100,7 @@ fn tutorial_prints_its_usage() {
     assert!(errors.contains("hub ADDRESS ADMIN_KEY"), "{errors}");
 }
 
-/// `.ci/browser` tests the chat, which needs WebAssembly and Chromium.
+/// `.ci/parts/browser` tests the chat, which needs WebAssembly and Chromium.
 #[test]
 fn browser_prints_its_usage() {
     let output = run(example("browser").arg("--help"));

@@ -1,6 +1,6 @@
 //! Makes small calls in memory with and without [`Access`], so that callgrind can count the instructions of the layer.
 //!
-//! `bash .ci/instructions access 1` prints the difference, and `layers 1` also adds `Trace` and `Measure`.
+//! `just check instructions access 1` prints the difference, and `layers 1` also adds `Trace` and `Measure`.
 //! The method is that of `rpc/benches/path`.
 
 use std::error::Error;

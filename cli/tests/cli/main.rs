@@ -1,4 +1,4 @@
-//! Runs the program `blixard` against real servers and clients. `bash .ci/tools` installs those of other languages.
+//! Runs the program `blixard` against real servers and clients. `.ci/tools/install` installs those of other languages.
 
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]

@@ -1,4 +1,4 @@
-// Starts the servers, and loads modules. `.ci/browser` sets the environment.
+// Starts the servers, and loads modules. `.ci/parts/browser` sets the environment.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -4,7 +4,7 @@
 //! memory. The count is the same in every run with the same binary and arguments, so the difference between two runs of different length
 //! gives the cost of a call. `memory` makes calls without frames, and `frames` processes frames without calls. `grpc` makes
 //! calls over HTTP/2, and `items` counts the items of streams instead of calls. `oneway` makes one-way calls over a lane, and flushes
-//! after as many as are in flight. `.ci/instructions` compares the costs of calls and frames with `counts.txt`.
+//! after as many as are in flight. `.ci/parts/instructions` compares the costs of calls and frames with `counts.txt`.
 
 mod frames;
 mod pipe;

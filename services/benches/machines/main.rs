@@ -3,7 +3,7 @@
 //!
 //! `cargo bench -p blixard-services --features vm-host,iroh --bench machines` takes some minutes. `-- --only NAME`
 //! runs only the parts whose names contain `NAME`, and `-- --times N` sets the number of repetitions. The script
-//! `.ci/guest-linux` creates the Linux guest. `GUEST_LINUX` selects another folder with a `vmlinuz` and an `initrd`.
+//! `.ci/tools/guest-linux` creates the Linux guest. `GUEST_LINUX` selects another folder with a `vmlinuz` and an `initrd`.
 
 mod node;
 

@@ -241,5 +241,5 @@ fn guest_linux() -> Outcome<PathBuf> {
         return Ok(folder);
     }
     let folder = folder.display();
-    Err(format!("there is no Linux guest in {folder}: `bash .ci/guest-linux` makes it").into())
+    Err(format!("there is no Linux guest in {folder}: `.ci/tools/guest-linux` makes it").into())
 }

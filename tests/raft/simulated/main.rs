@@ -1,7 +1,6 @@
 //! An application on openraft, this transport and its storage, in the deterministic simulation.
 //!
 //! `SEEDS=0..10000` selects other scenarios, and `SEEDS=7` prints the timeline of one. `RUST_LOG` adds the log to the timeline.
-//! `bash .ci/check openraft` runs the same tests with the other version of openraft.
 #![allow(
     clippy::unwrap_used,
     unreachable_pub,

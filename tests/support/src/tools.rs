@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-/// Returns the path of a tool: the value of the environment variable `variable`, or `path` below `target/ci-tools`, where `bash .ci/tools`
+/// Returns the path of a tool: the value of the environment variable `variable`, or `path` below `target/ci-tools`, where `.ci/tools/install`
 /// installs tools.
 ///
 /// If the tool is missing, the function prints to the standard error that the test is skipped, and the test must return.
@@ -24,13 +24,13 @@ pub fn find(variable: &str, path: &str) -> Option<PathBuf> {
         return Some(installed);
     }
     skip(&format!(
-        "there is no {}; `bash .ci/tools` installs it, or name one in {variable}",
+        "there is no {}; `.ci/tools/install` installs it, or name one in {variable}",
         installed.display()
     ));
     None
 }
 
-/// Returns whether `program` is in the `PATH`. In CI, `bash .ci/tools` installs the program.
+/// Returns whether `program` is in the `PATH`. In CI, `.ci/tools/install` installs the program.
 ///
 /// If the tool is missing, the function prints to the standard error that the test is skipped, and the test must return.
 ///
@@ -42,7 +42,7 @@ pub fn installed(program: &str) -> bool {
     let there = env::split_paths(&path).any(|folder| folder.join(program).is_file());
     if !there {
         skip(&format!(
-            "there is no {program}; `CI=1 bash .ci/tools` installs it"
+            "there is no {program}; `CI=1 .ci/tools/install` installs it"
         ));
     }
     there

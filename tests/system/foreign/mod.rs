@@ -1,6 +1,6 @@
 //! Calls between blixard-rpc and the usual gRPC clients and servers of other languages, in both directions.
 //!
-//! `bash .ci/tools` installs what they need. `CHECKS` lists the checks of each client, so that no client skips one.
+//! `.ci/tools/install` installs what they need. `CHECKS` lists the checks of each client, so that no client skips one.
 
 mod buf;
 mod buf_curl;

@@ -85,7 +85,7 @@ fn members_write_at_a_round_trip_of_400_ms() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn a_leader_that_cannot_commit_yields() {
     in_lab(&["blixard"], || {
         on_each_transport(|carry| {
@@ -140,7 +140,7 @@ fn a_leader_that_cannot_commit_yields() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn a_node_reports_a_timeout_that_is_too_short() {
     in_lab(&["blixard"], || {
         on_each_transport(|carry| {
@@ -158,7 +158,7 @@ fn a_node_reports_a_timeout_that_is_too_short() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn commands_work_at_every_distance() {
     in_lab(&["blixard"], || {
         on_each_transport(|carry| {

@@ -273,7 +273,7 @@ fn announcement(key: &str, services: &str) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "building iroh-dns-server takes minutes; `just network` runs this test"]
+#[ignore = "building iroh-dns-server takes minutes; `just check network` runs this test"]
 fn a_key_is_found_at_an_own_dns_server() {
     let Some(program) = tools::find("IROH_DNS_SERVER", "dns/bin/iroh-dns-server") else {
         return;

@@ -138,7 +138,7 @@ fn transfers_leave_a_throttled_or_narrow_path_for_the_relay() {
 }
 
 #[test]
-#[ignore = "waits for a path to expire; `just network` runs it"]
+#[ignore = "waits for a path to expire; `just check network` runs it"]
 fn a_throttled_transfer_regains_a_lost_path_through_the_relay() {
     in_lab(PROGRAMS, || {
         let mut relay = Relay::plain(Site::public());
@@ -297,7 +297,7 @@ fn calls_over_grpc_survive_an_outage_up_to_the_limit() {
 }
 
 #[test]
-#[ignore = "takes ten minutes; `just network` runs it"]
+#[ignore = "takes ten minutes; `just check network` runs it"]
 fn a_limit_of_ten_minutes_holds() {
     in_lab(PROGRAMS, || {
         let relay = Relay::plain(Site::public());

@@ -131,7 +131,7 @@ fn calls_survive_ten_seconds_of_silence() {
 }
 
 #[test]
-#[ignore = "needs an idle machine; `just network` runs it"]
+#[ignore = "needs an idle machine; `just check network` runs it"]
 fn calls_continue_soon_after_half_a_minute() {
     in_lab(&["iroh-relay"], || {
         let servers = [
@@ -161,7 +161,7 @@ fn calls_continue_soon_after_half_a_minute() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn calls_survive_random_faults() {
     in_lab(&["iroh-relay"], || {
         let mut seed = Seed::of_this_run();
@@ -190,7 +190,7 @@ fn calls_survive_random_faults() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn a_stream_moves_to_the_relay_and_back() {
     in_lab(&["iroh-relay"], || {
         let pair = Pair::new(Nat::None, true);
@@ -277,7 +277,7 @@ fn a_first_call_waits_for_an_outage_but_not_for_a_closed_port() {
 }
 
 #[test]
-#[ignore = "needs an idle machine; `just network` runs it"]
+#[ignore = "needs an idle machine; `just check network` runs it"]
 fn a_waiting_call_bypasses_a_dead_relay() {
     let check = |is_killed| {
         let mut pair = Pair::new(Nat::None, true);
@@ -308,7 +308,7 @@ fn a_waiting_call_bypasses_a_dead_relay() {
 }
 
 #[test]
-#[ignore = "takes minutes; `just network` runs it"]
+#[ignore = "takes minutes; `just check network` runs it"]
 fn calls_survive_an_outage_without_their_relay() {
     in_lab(&["iroh-relay"], || {
         let mut pair = Pair::new(Nat::None, true);

@@ -16,7 +16,9 @@ use blixard_harness::{
 pub(crate) fn in_lab(programs: &[&str], test: impl FnOnce()) {
     let built = Path::new(env!("CARGO_BIN_EXE_roamer")).parent().unwrap();
     if let Some(missing) = programs.iter().find(|it| !built.join(it).exists()) {
-        return tools::skip(&format!("there is no {missing}; `just network` builds it"));
+        return tools::skip(&format!(
+            "there is no {missing}; `just check network` builds it"
+        ));
     }
     if lab::enter() {
         for program in programs.iter().chain(&["roamer"]) {

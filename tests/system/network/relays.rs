@@ -50,7 +50,7 @@ fn the_commands_in_the_manual_give_a_direct_path() {
 }
 
 #[test]
-#[ignore = "takes a minute; `just network` runs it"]
+#[ignore = "takes a minute; `just check network` runs it"]
 fn peers_behind_cone_nats_almost_always_get_a_direct_path() {
     in_lab(PROGRAMS, || {
         let relay = Relay::of_the_manual();

@@ -1,7 +1,7 @@
 //! gRPC through nginx and Envoy, with clients in Python, Node and Rust, while servers restart. The clients are grpcio, grpc-js, unmodified
 //! tonic and our own client.
 //!
-//! Every server, proxy and client is a process on loopback. `bash .ci/tools` installs the proxies and clients. A test whose program is
+//! Every server, proxy and client is a process on loopback. `.ci/tools/install` installs the proxies and clients. A test whose program is
 //! missing prints that it was skipped. The configurations of the proxies are in docs/PROXIES.md. Each test counts failed calls and expects
 //! none.
 //!

@@ -1,1 +1,1 @@
-/* Replaces the header of an SDK in `.ci/platforms`. Only for `cargo check`. */
+/* Replaces the header of an SDK in `.ci/parts/platform`. Only for `cargo check`. */

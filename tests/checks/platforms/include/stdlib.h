@@ -1,4 +1,4 @@
-/* Replaces the header of an SDK in `.ci/platforms`. Only for `cargo check`. */
+/* Replaces the header of an SDK in `.ci/parts/platform`. Only for `cargo check`. */
 #include <stddef.h>
 
 void *calloc(size_t, size_t);

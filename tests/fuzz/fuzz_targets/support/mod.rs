@@ -11,7 +11,7 @@ use std::{
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Returns a temporary folder for this process. `.ci/fuzz` deletes the folder.
+/// Returns a temporary folder for this process. `.ci/tools/fuzz` deletes the folder.
 pub fn folder() -> &'static Path {
     static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
         let path = env::temp_dir().join(format!("blixard-fuzz-{}", process::id()));

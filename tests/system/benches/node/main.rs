@@ -1,7 +1,7 @@
 //! Measures a cluster of three whole nodes: what an idle node uses, a backup and the replacement of a member while clients write, the time
 //! until a killed node is ready, and the daily tasks of an operator.
 //!
-//! Run `cargo bench -p blixard-system-tests --bench node` (`just bench-node`). `-- --mib 100` sets the size of the replicated data, which is 1 GiB by
+//! Run `cargo bench -p blixard-system-tests --bench node` (`just bench node`). `-- --mib 100` sets the size of the replicated data, which is 1 GiB by
 //! default, and `-- --only backup` runs one part. `-- --archives FOLDER` writes backups to another disk than that of the nodes.
 
 #![allow(clippy::unwrap_used, reason = "benchmarks say where they fail")]

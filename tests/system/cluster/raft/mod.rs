@@ -6,8 +6,8 @@
 //! After every run, no acknowledged write is lost, the history of some keys is linearizable, and the cluster accepts
 //! writes. A run fails if a planned fault did not happen.
 //!
-//! Short rounds run with all tests. `just raft 200` runs 200 rounds, each with a random selection of all faults.
-//! `BLIXARD_SEED=.. just raft 1` repeats one of them. `RAFT_FAULTS=Damaged just raft` injects only the faults whose names
+//! Short rounds run with all tests. `just check raft 200` runs 200 rounds, each with a random selection of all faults.
+//! `BLIXARD_SEED=.. just check raft 1` repeats one of them. `RAFT_FAULTS=Damaged just check raft` injects only the faults whose names
 //! begin with this word. Network faults and full disks need Linux namespaces. Where namespaces are not permitted, these
 //! tests report that they were skipped. One round in four uses whole nodes that have joined with
 //! tokens.
@@ -64,7 +64,7 @@ async fn no_acknowledged_write_is_lost_in_a_grown_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released node; `just upgrade` builds one"]
+#[ignore = "needs a released node; `just check upgrade` builds one"]
 async fn no_acknowledged_write_is_lost_with_a_released_node() {
     let mut cluster = Cluster::start(None).await;
     round(
@@ -94,7 +94,7 @@ fn a_forgotten_vote_gives_no_majority_to_a_former_leader() {
 }
 
 #[test]
-#[ignore = "runs for minutes; use `just raft`"]
+#[ignore = "runs for minutes; use `just check raft`"]
 fn random_faults_lose_no_acknowledged_write() {
     in_space(async |space| {
         let mut seeds = Seed::of_this_run();

@@ -1,4 +1,4 @@
-//! A real Linux guest that `.ci/guest-linux` builds from Debian's packages: it starts, answers through its guest agent,
+//! A real Linux guest that `.ci/tools/guest-linux` builds from Debian's packages: it starts, answers through its guest agent,
 //! moves to another node and back, and reacts to its power button.
 
 use std::{

@@ -1,4 +1,4 @@
-//! Random commands of an operator, mixed with faults. `just repairs` runs many seeds.
+//! Random commands of an operator, mixed with faults. The script `run` in this folder runs many seeds.
 //!
 //! Any command may fail. The test follows the results, and checks after each step that no machine and
 //! no data was lost. A seed fixes the steps, unless the timing of the nodes changes a result.

@@ -10,8 +10,8 @@ use crate::raft::Cluster;
 impl Cluster<'_> {
     /// Runs a follower with the released program. The follower then becomes the leader if possible, and is upgraded.
     pub(super) async fn run_released(&mut self, leader: u64, node: u64) {
-        let program =
-            env::var(RELEASED).expect("`just raft` and `just upgrade` name a released node");
+        let program = env::var(RELEASED)
+            .expect("`just check raft` and `just check upgrade` name a released node");
         self.processes.kill(node).await.unwrap();
         let started = self
             .start_with(node, "echo $$ >\"$1/released\";", &program)
