@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt::Display, str::FromStr};
 
 use crate::Outcome;
 
-/// Options of a benchmark. `--only NAME` selects the parts whose names contain `NAME`, and
+/// Options of a benchmark. `--only NAME,..` selects the parts whose names contain a `NAME`, and
 /// `--list` prints the names of the parts and selects none.
 #[derive(Debug)]
 pub struct Options(HashMap<String, String>);
@@ -14,12 +14,34 @@ impl Options {
     /// switch, and `--mib N` has a value.
     ///
     /// # Errors
-    /// Fails if an option is unknown, a value is missing, or `--only` matches no part.
-    pub fn parse(args: &[String], parts: &[&str], own: &[&str]) -> Outcome<Self> {
-        let known = [&["--only NAME", "--list"], own].concat();
+    /// Fails if an option is unknown, a value is missing, or a name after `--only` matches no part.
+    pub fn parse(
+        args: &[impl AsRef<str>],
+        parts: &[impl AsRef<str>],
+        own: &[&str],
+    ) -> Outcome<Self> {
+        let options = Self::without_parts(args, &[&["--only NAME,..", "--list"], own].concat())?;
+        let parts: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
+        let is_unused = |name: &&str| !parts.iter().any(|part| part.contains(name));
+        if options.has("--list") {
+            println!("{}", parts.join("\n"));
+        } else if let Some(name) = options.only().find(is_unused) {
+            return Err(format!("--only {name} matches no part; --list prints the parts").into());
+        }
+        Ok(options)
+    }
+
+    /// Parses the `args` of a command that has neither `--only` nor `--list`.
+    ///
+    /// # Errors
+    /// Fails if an option is not in `known`, or a value is missing.
+    pub fn without_parts(args: &[impl AsRef<str>], known: &[&str]) -> Outcome<Self> {
         let mut options = Self(HashMap::new());
         // Cargo passes `--bench` to every benchmark.
-        let mut args = args.iter().filter(|arg| *arg != "--bench");
+        let mut args = args
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(|arg| *arg != "--bench");
         while let Some(arg) = args.next() {
             let usage = known.iter().find(|it| it.split(' ').next() == Some(arg));
             let usage = usage
@@ -29,12 +51,7 @@ impl Options {
             } else {
                 ""
             };
-            options.0.insert(arg.clone(), value.to_owned());
-        }
-        if options.has("--list") {
-            println!("{}", parts.join("\n"));
-        } else if !parts.iter().any(|part| options.wants(part)) {
-            return Err(format!("--only matches no part; there are {}", parts.join(", ")).into());
+            options.0.insert(arg.to_owned(), value.to_owned());
         }
         Ok(options)
     }
@@ -42,7 +59,7 @@ impl Options {
     /// Returns whether a part is selected.
     #[must_use]
     pub fn wants(&self, part: &str) -> bool {
-        !self.has("--list") && self.0.get("--only").is_none_or(|only| part.contains(only))
+        !self.has("--list") && self.only().any(|name| part.contains(name))
     }
 
     /// Returns whether an option was given.
@@ -58,6 +75,11 @@ impl Options {
     pub fn value<T: FromStr<Err: Display>>(&self, name: &str) -> Outcome<Option<T>> {
         let value = self.0.get(name).map(|text| text.parse()).transpose();
         value.map_err(|error| format!("{name}: {error}").into())
+    }
+
+    /// Returns the names after `--only`. Without that option, returns the empty name, which every part contains.
+    fn only(&self) -> impl Iterator<Item = &str> {
+        self.0.get("--only").map_or("", String::as_str).split(',')
     }
 }
 
@@ -84,8 +106,27 @@ mod tests {
     }
 
     #[test]
+    fn several_names_select_the_parts_of_each() {
+        let options = parse("--only move,restart").unwrap();
+        assert!(options.wants("move") && options.wants("restart") && !options.wants("start"));
+    }
+
+    #[test]
+    fn a_command_without_parts_has_only_its_own_options() {
+        let parse = |arg| Options::without_parts(&[arg], &["--quick"]);
+        assert!(parse("--quick").unwrap().has("--quick"));
+        parse("--list").unwrap_err();
+    }
+
+    #[test]
     fn mistakes_are_reported() {
-        for line in ["--fast", "--mib", "--mib --bench", "--only stop"] {
+        for line in [
+            "--fast",
+            "--mib",
+            "--mib --bench",
+            "--only stop",
+            "--only move,stop",
+        ] {
             parse(line).unwrap_err();
         }
         parse("--mib many")

@@ -1,36 +1,25 @@
 //! Benchmark of blixard-rpc, other RPC stacks, and raw network connections.
 //!
-//! `stacks` contains one file per stack, and `work` one file per kind of workload. `one` runs a single workload on a single stack. `calls`
-//! and `all` run `one` in separate processes, round by round. README.md describes how to run the benchmark and how to read its results.
+//! Each folder imports only from those above it in this table. README.md describes how to run the
+//! benchmark and how to read its results.
+//!
+//! | folder | content |
+//! |---|---|
+//! | `messages` | the payloads and messages that all stacks send |
+//! | `net` | addresses, iroh endpoints and certificates |
+//! | `driver` | processes, turns, processor time, ratios and tables |
+//! | `workloads` | the calls of a turn, independent of the stack |
+//! | `stacks` | blixard-rpc and its rivals, each in one place |
+//! | `commands` | the command line; each command selects workloads and stacks for the driver |
 
-mod all;
-mod apart;
-mod calls;
-mod command;
-mod compare;
-mod data;
-mod far;
-mod fleet;
-mod growth;
-mod heartbeats;
-mod link;
-mod machine;
+mod commands;
+mod driver;
+mod messages;
 mod net;
-mod one;
-mod pipe;
-mod plot;
-mod raw;
-mod relay;
-mod report;
-mod sample;
-mod stack;
 mod stacks;
-mod table;
-mod tls;
-mod width;
-mod work;
+mod workloads;
 
-use std::process::ExitCode;
+use std::{env, process::ExitCode};
 
 use blixard_bench::Outcome;
 
@@ -44,7 +33,9 @@ pub fn main(counter: Option<Counter>) -> ExitCode {
     let subscriber =
         tracing_subscriber::fmt().with_max_level(tracing::level_filters::LevelFilter::OFF);
     let _ = tracing::subscriber::set_global_default(subscriber.finish());
-    match command::run(counter) {
+    let args: Vec<String> = env::args().skip(1).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    match commands::run(&args, counter) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("peers: {error}");

@@ -1,4 +1,4 @@
-//! Benchmark of RPC stacks: `cargo run --release -p peers -- all`. See README.md.
+//! Benchmark of RPC stacks: `cargo run --release -p peers -- calls`. See README.md.
 
 fn main() -> std::process::ExitCode {
     peers::main(None)

@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use crate::machine::{START, pb::Machine};
+use crate::messages::machine::{START, pb::Machine};
 
 /// Roles of callers and methods, and counters.
 #[derive(Default)]

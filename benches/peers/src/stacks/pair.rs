@@ -1,6 +1,6 @@
 //! The client of one gRPC stack with the server of another.
 
-use crate::{Outcome, net::Net, stack::Stack};
+use crate::{Outcome, net::Net, workloads::Stack};
 
 pub(crate) struct Pair<C, S> {
     client: C,

@@ -1,8 +1,8 @@
 //! blixard-rpc, tonic and tarpc over a Unix socket.
 
-use std::{env, fs, marker::PhantomData, process};
+use std::{fs, marker::PhantomData};
 
-use crate::{Outcome, net::Net, stack::Stack};
+use crate::{Outcome, driver::process, net::Net, workloads::Stack};
 
 /// A stack that also runs on a Unix socket.
 pub(crate) trait OnSocket: Stack {
@@ -21,7 +21,7 @@ impl<S: OnSocket> Stack for Unix<S> {
     type Client = S::Client;
 
     async fn start(_: Net) -> Outcome<Self> {
-        let path = format!("{}/peers-{}.sock", env::temp_dir().display(), process::id());
+        let path = process::socket_path();
         S::listen(&path).await?;
         Ok(Self {
             path,
