@@ -28,7 +28,6 @@ KEPT = [
     "rpc/docs",
     "rpc/src",
     "services/guest/nano.elf",
-    "tests/examples.rs",
 ]
 LEFT_OUT = [":!examples/browser/tests/", ":!*.png"]
 

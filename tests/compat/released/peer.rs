@@ -1,29 +1,24 @@
-//! A server and a client that compile with the released and the current library. `test_calls.py` and
-//! `test_upgrade.py` connect the builds.
+//! A server and a client that compile with the released and the current library. `test_calls.py` connects the builds.
 //!
 //! ```text
 //! released-peer serve               prints its ticket and its URL, and serves until its input ends
 //! released-peer WAY TARGET          makes all kinds of calls; WAY is postcard, protobuf, grpc or offer
-//! released-peer host FILE [WHOM]    serves with a key file; WHOM is `everyone` or a public key
-//! released-peer stay FILE TICKET    makes all kinds of calls for each line of its input, and prints the code
+//! released-peer host FILE           prints a ticket with a secret, and serves with a key file until its input ends
 //! released-peer socket PATH         prints its target, and serves on a Unix socket until its input ends
-//! released-peer local TARGET        makes all kinds of calls to that target; with `child`, to the program at TARGET
-//! released-peer key FILE            prints the public key of a key file
+//! released-peer connect TARGET      makes all kinds of calls to that target; with `child`, to the program at TARGET
 //! ```
 
 use std::{collections::BTreeMap, env, error::Error, io, time::Duration};
 
 use blixard_rpc::{
-    CallOptions, Channel, Code, Context, Dispatch, Layer, ResponseMetadata, Result, Router,
-    RpcError, Status, Streaming,
+    CallOptions, Channel, Code, Context, Dispatch, ResponseMetadata, Result, Router, RpcError,
+    Status, Streaming,
     call::{Request, Response},
     codec::Codec,
     iroh_service, message,
-    middleware::{Authorize, Caller},
-    setup::load_or_create_key,
     transport::{
         grpc::{GrpcConnector, GrpcServer},
-        iroh::{EndpointId, IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
+        iroh::{IrohConnector, IrohPeer, IrohServer, SecretKey, bind, presets},
     },
 };
 use tokio::{
@@ -172,9 +167,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let router = Router::new().add(ShapesServer::new(Handler::default()));
     match arguments[..] {
         ["host", key_file] => host(router, key_file).await,
-        ["host", key_file, "everyone"] => host(for_everyone(router), key_file).await,
-        ["host", key_file, key] => host(router.layer(only(key.parse()?)), key_file).await,
-        ["stay", key_file, ticket] => stay(key_file, ticket).await,
         ["socket", path] => {
             let server = blixard_rpc::serve(router).local(path).spawn().await?;
             println!("{}", server.ticket());
@@ -182,16 +174,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
             server.shutdown().await;
             Ok(())
         }
-        ["local", target] => Ok(check(blixard_rpc::connect(target).await?).await?),
+        ["connect", target] => Ok(check(blixard_rpc::connect(target).await?).await?),
         ["stdio"] => Ok(blixard_rpc::serve(router).stdio().await?),
         ["child", program] => {
             let mut command = std::process::Command::new(program);
             command.arg("stdio");
             Ok(check(blixard_rpc::connect("the child").child(command).await?).await?)
-        }
-        ["key", key_file] => {
-            println!("{}", load_or_create_key(key_file)?.public());
-            Ok(())
         }
         _ => use_a_transport(router, &arguments).await,
     }
@@ -208,39 +196,13 @@ async fn host(router: Router, key_file: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn for_everyone(router: Router) -> Router {
-    #[cfg(feature = "current")]
-    return router.allow_everyone();
-    #[cfg(not(feature = "current"))]
-    router
-}
-
-fn only(allowed: EndpointId) -> impl Layer {
-    Authorize::new(move |caller: &Caller<'_>| match caller.peer().key() {
-        Some(key) if key == allowed.as_bytes() => Ok(()),
-        _ => Err(Status::permission_denied("only one key may call")),
-    })
-}
-
-/// Keeps one channel while its server is replaced.
-async fn stay(key_file: &str, ticket: &str) -> Result<(), Box<dyn Error>> {
-    let connected = blixard_rpc::connect(ticket).key_file(key_file).await;
-    while spawn_blocking(|| io::stdin().read_line(&mut String::new())).await?? > 0 {
-        match async { check(connected.clone()?).await }.await {
-            Ok(()) => println!("OK"),
-            Err(status) => println!("{status}"),
-        }
-    }
-    Ok(())
-}
-
 /// Serves or calls without `serve` and `connect`, which would choose the transport and the codec.
 async fn use_a_transport(router: Router, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let endpoint = bind(presets::Minimal, SecretKey::generate()).await?;
     let connector = IrohConnector::new(endpoint.clone());
     let channel = match arguments[..] {
         ["serve"] => {
-            let router = for_everyone(router);
+            let router = router.allow_everyone();
             let iroh = IrohServer::new(router.clone()).spawn(endpoint);
             let grpc = GrpcServer::new(router).bind("127.0.0.1:0").await?;
             let address = grpc.local_addr().ok_or("a TCP socket has an address")?;
@@ -252,7 +214,6 @@ async fn use_a_transport(router: Router, arguments: &[&str]) -> Result<(), Box<d
             let channel = Channel::new(connector.dial(ticket.parse::<IrohPeer>()?).await?);
             // The codec changes when the hello arrives, if the fingerprints of the schemas agree.
             let agreed = async {
-                #[cfg(feature = "current")]
                 let channel = channel.terminal();
                 while channel.codec(ShapesService::descriptor()) != Codec::Postcard {
                     sleep(Duration::from_millis(10)).await;

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from build import OUTPUT, SOURCES
+from build import OUTPUT, sources_of
 from copies import HERE, ROOT
 
 
@@ -22,11 +22,11 @@ def running(build, *arguments):
     assert process.returncode == 0
 
 
-def call_from_python(build, *arguments):
+def call_from_python(build, ticket):
     """Runs `python_client.py`, and returns "OK" or its errors."""
-    sources = (ROOT if build == "current" else SOURCES) / "clients/python/src"
+    sources = (ROOT if build == "current" else sources_of("peers")) / "clients/python/src"
     ran = subprocess.run(
-        [sys.executable, HERE / "python_client.py", *arguments],
+        [sys.executable, HERE / "python_client.py", ticket],
         env=os.environ | {"PYTHONPATH": str(sources)},
         stderr=subprocess.PIPE,
         text=True,

@@ -7,8 +7,10 @@ from dataclasses import dataclass
 # rustdoc has tested the blocks of these pages.
 PAGES = r"README\.md|docs/RAFT\.md|rpc-build/README\.md|rpc/docs/.*\.md"
 TUTORIAL = "docs/TUTORIAL.md"
-# These examples only start programs of other packages.
-LAUNCHERS = ["examples/node.rs", "examples/raft_cluster.rs"]
+# This example only starts a program of another package.
+LAUNCHERS = ["examples/raft_cluster.rs"]
+# This example does nothing without arguments, and its tests need the whole repository.
+ONLY_COMPILED = ["examples/jobs.rs"]
 
 
 @dataclass
@@ -42,7 +44,7 @@ class Program:
 def programs(files: dict[str, bytes]) -> Iterator[Program]:
     for path, content in files.items():
         if re.fullmatch(r"examples/\w+\.rs", path) and path not in LAUNCHERS:
-            yield Program(path, content.decode())
+            yield Program(path, content.decode(), runs=path not in ONLY_COMPILED)
         elif re.fullmatch(PAGES, path):
             for line, attributes, code in blocks(content.decode()):
                 name = f"{path}:{line}"

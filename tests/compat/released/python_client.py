@@ -1,6 +1,6 @@
 """Makes all kinds of calls to `released-peer`, with the Python client in PYTHONPATH.
 
-The arguments are a ticket, and optionally a key file.
+The argument is a ticket.
 """
 
 import asyncio
@@ -13,7 +13,6 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue, UInt32Value
 from grpc_status import rpc_status
 
-KEY_FILE = sys.argv[2] if len(sys.argv) > 2 else None
 SERVICE = "/released.v1.Shapes/"
 TEXTS = (StringValue.SerializeToString, StringValue.FromString)
 NUMBERS = (UInt32Value.SerializeToString, UInt32Value.FromString)
@@ -22,7 +21,7 @@ COUNTED = [UInt32Value(value=it) for it in range(100)]
 
 
 def check_blocking(ticket):
-    with blixard_rpc.Channel(ticket, key_file=KEY_FILE) as channel:
+    with blixard_rpc.Channel(ticket) as channel:
         echo = channel.unary_unary(SERVICE + "Echo", *TEXTS)
         for line in LINES:
             answer, call = echo.with_call(line, metadata=[("token", "t")])
@@ -45,7 +44,7 @@ def check_blocking(ticket):
 
 
 async def check_asyncio(ticket):
-    async with blixard_rpc.aio.Channel(ticket, key_file=KEY_FILE) as channel:
+    async with blixard_rpc.aio.Channel(ticket) as channel:
         assert await channel.unary_unary(SERVICE + "Echo", *TEXTS)(LINES[0]) == LINES[0]
         assert (await channel.stream_unary(SERVICE + "Total", *NUMBERS)(COUNTED)).value == 4950
         assert [it async for it in channel.stream_stream(SERVICE + "Chat", *TEXTS)(LINES)] == LINES

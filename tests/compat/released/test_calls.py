@@ -30,7 +30,17 @@ def test_all_shapes_and_errors(client, way, targets):
 
 def test_unix_socket(client, server, tmp_path):
     with running(server, "socket", tmp_path / "s") as process:
-        assert call(client, "local", process.stdout.readline().strip()) == ""
+        assert call(client, "connect", process.stdout.readline().strip()) == ""
+
+
+def test_a_ticket_with_a_secret_outlasts_the_build_of_its_server(client, server, tmp_path):
+    with running(client, "host", tmp_path / "key") as process:
+        ticket = process.stdout.readline().strip()
+    with running(server, "host", tmp_path / "key") as process:
+        # The server prints its ticket when it is ready.
+        assert process.stdout.readline()
+        assert call(client, "connect", ticket) == ""
+        assert call_from_python(client, ticket) == "OK"
 
 
 def test_child_process(client, server):

@@ -5,13 +5,12 @@ import subprocess
 import tomllib
 
 import pytest
-from build import OUTPUT
-from copies import HERE, ROOT, released_files
+from build import BREAKS, OUTPUT, RELEASED_TESTS, TEST_OF_EXAMPLES
+from copies import ROOT, released_files
 from programs import programs
 
 FILES = released_files()
 PROGRAMS = {program.name: program for program in programs(FILES)}
-BREAKS = tomllib.loads((HERE / "breaks.toml").read_text())
 TIMEOUT_SECONDS = 120
 
 
@@ -44,9 +43,9 @@ def failure_of(program, folder):
     if not program.runs:
         return None
     command = [path]
-    released_tests = FILES["tests/examples.rs"].decode()
+    released_tests = FILES[RELEASED_TESTS].decode()
     if program.is_example and (tests := re.findall(rf"\nfn ({path.name}\w*)\(\)", released_tests)):
-        command = [OUTPUT / "deps/examples", "--exact", *tests]
+        command = [TEST_OF_EXAMPLES, "--exact", *tests]
     try:
         ran = subprocess.run(
             command,
