@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use blixard_raft_transport::Transport;
 use blixard_rpc::{
     Channel, Layer as _, Peer, Router, Status,
     call::Request,
@@ -135,364 +136,51 @@ impl Node {
         config
             .check_key()
             .map_err(|why| format!("{}: {why}", file.display()))?;
-        let data = &config.node.data;
-        let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
-        let folder = folder.map_err(|error| format!("node.data: {error}"))?;
-        if data.join(RESTORING).exists() {
-            return Err(format!(
-                "node.data: the restore of {} was interrupted: repeat `node restore`",
-                data.display()
-            )
-            .into());
-        }
-        control::remove_drafts(data);
-        let trash = Trash::new(data).kept_for(Duration::from_secs(
-            86_400 * u64::from(config.node.trash_days.get()),
-        ));
-        let image_folders = config
-            .vm
-            .iter()
-            .map(|it| &it.images)
-            .chain(config.images.iter().map(|it| &it.shared));
-        let folders = Arc::new(Folders::new(data, image_folders.cloned().collect()));
+        // If a step fails, the values of the earlier steps are dropped in reverse order, and the data folder last.
+        let storage = Storage::open(&config)?;
         let components = Components::new();
         let mut disabled = Disabled::default();
-
-        // Before the certificate is read, so that a node starts after its certificate has expired.
-        let tls = config.server.tls();
-        let renewal = tls.map(|tls| Renewal::start(tls, NODE_VALIDITY));
-        let certificates = Holder {
-            folder: config.authority_folder(),
-            tls: tls.cloned(),
-        };
-        certify_own_host(&config, &certificates);
-
-        // The endpoint, and the connections to other members.
-        let connections = Connections::new();
-        let endpoint = if config.needs_iroh() {
-            let builder = config.server.endpoint()?.hooks(connections.clone());
-            let bound = builder.bind().await.map_err(|error| {
-                let address = config
-                    .server
-                    .iroh_bind()
-                    .map(|address| format!(" = {address}"))
-                    .unwrap_or_default();
-                format!("iroh.bind{address}: {error:#}: {PORT_HINT}")
-            });
-            Some(bound?)
-        } else {
-            None
-        };
-        let dialler = Dialler::new(&config, endpoint.as_ref())?;
-        let transport = dialler.transport(&config)?;
-
-        // The access rules for calls and images.
-        let gate = Gate::open(&config.node.access, policy())?;
-        let access = gate.access().clone();
-
-        // The services.
-        let members = config.members.iter();
-        let members = members.map(|it| (it.id, it.info().to_string())).collect();
-        let replica = Replica::open(&transport, &data.join("raft"), members).await?;
-        let replica = Arc::new(replica);
-        folders.hold(&["identity", "raft/log.redb", "raft/state.redb"]);
-        let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), &config).await?;
-        let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
-        let shared = Shared::new(
-            config.node.id,
-            Arc::clone(&replica),
-            directory.clone(),
-            Generation::open(data)?,
-        );
-        let own_folder = Arc::new(OwnFolder::open(
-            shared.clone(),
-            &config,
-            Arc::clone(&folders),
-        ));
-        let publisher = Publisher::new(shared.clone());
-        let mut cluster = replica.cluster();
-        if let Some(me) = config.own_member() {
-            cluster = cluster.key(*me.key.as_bytes());
-        }
-        let used: Arc<OnceLock<VmHost<Qemu>>> = Arc::default();
-        let images = match (&config.images, &endpoint) {
-            (Some(settings), Some(endpoint)) => {
-                let used = config.vm.is_some().then(|| Arc::clone(&used));
-
-                let providers = settings.providers.iter().map(Provider::from);
-                // Other members report the relays of this node as a part of their addresses.
-                let own_relays = config.server.network.relays();
-                let own_relays = own_relays.iter().map(ToString::to_string);
-                let relays = Vec::from_iter(settings.relays.iter().cloned().chain(own_relays));
-                let config = ImageConfig::new(data)
-                    .trash(trash.clone())
-                    .access(&access)
-                    .members(others(config.node.id, directory.clone()))
-                    .providers(providers)
-                    .relays(relays);
-                let opened = open_images(settings, config, endpoint, used).await;
-                disabled.unless_damaged("images", IMAGES, opened, &components)?
-            }
-            _ => None,
-        };
-        let machines = match &config.vm {
-            Some(settings) => {
-                let nodes = Nodes {
-                    id: config.node.id,
-                    directory: directory.clone(),
-                    access: access.clone(),
-                };
-                let images = images.clone();
-                let images =
-                    images.map(|images| (images, others(config.node.id, directory.clone())));
-                let host = HostConfig::default()
-                    .health_check_addresses(settings.health_check_addresses.clone());
-                let (creator, receiver) = (publisher.clone(), publisher.clone());
-                let checked = Arc::clone(&folders);
-                let qemu = QemuConfig::new(data)
-                    .bridges(settings.bridges.clone())
-                    .port_addresses(settings.port_addresses.clone());
-                let host = host
-                    .trash(trash.clone())
-                    .copied(replica.is_in_doubt())
-                    .verified_storage(move || checked.check().map_err(Status::failed_precondition))
-                    .before_create(move |vm| creator.clone().claim(vm))
-                    .before_receive(move |vm| receiver.clone().announce(vm));
-                let opened = open_machines(settings, data, (host, qemu), nodes, images).await;
-                disabled.unless_damaged("machines", MACHINES, opened, &components)?
-            }
-            None => None,
-        };
-        if let Some(machines) = &machines {
-            let _ = used.set(machines.clone());
-            folders.hold(&["machines.redb", "run"]);
-        }
-        if images.is_some() {
-            folders.hold(&["cache/images.redb", "cache/contents"]);
-        }
-        // A new image folder gets its label before the node is ready. The probe reports a wrong one.
-        let _ = folders.check();
+        let (renewal, certificates) = renew_certificates(&config);
+        let member = Member::open(&config, &storage.folders).await?;
+        let hosts = Hosts::open(&config, &storage, &member, &components, &mut disabled).await?;
         let distances = Distances::default();
-        let members = directory.clone();
-        let is_member = move |id| members.members().iter().any(|it| it.id == id);
-        let mut watched = probes::start(
-            &config,
-            &components,
-            raft_condition(
-                Arc::clone(&replica),
-                Arc::clone(&own_folder),
-                directory.clone(),
-            ),
-            (&transport, is_member, distances.clone()),
-            endpoint.as_ref(),
-            machines.as_ref(),
-        );
-        watched.extend(probes::watch_storage(
-            &components,
-            folders,
-            Arc::clone(&replica),
-            machines.clone(),
-            images.clone(),
-        ));
-        let reports = StatusReports::new(VERSION)
-            .cluster(cluster.clone())
-            .peers(connections.clone());
+        let watched = start_probes(&config, &storage, &member, &hosts, &components, &distances);
 
-        // The metrics and the router.
-        let (calls, carried) = (Metrics::new(), Carried::default());
-        let mut router = Router::new()
-            .add(components.server())
-            .add(components.reporter().server())
-            .add(reports.server())
-            .add(replica.raft_server());
-        if let Some(machines) = &machines {
-            router = router.add(machines.server());
-        }
-        if let Some(images) = &images {
-            router = router.add(images.server());
-        }
-        let host = ClusterHost::new(Parts {
-            replica: Arc::clone(&replica),
-            status: cluster.clone(),
-            transport: transport.clone(),
-            directory: directory.clone(),
-            gate: gate.clone(),
-            admissions: admissions.clone(),
-            authority: config.authority_folder(),
-            machines: machines.clone(),
-            runs_machines: config.vm.is_some(),
-            copies: data.join("machines.copy.new"),
-        });
-        let holdings = Holdings {
-            machines: machines.clone(),
-            images: images.clone(),
-            trash,
-            lacks_machines: config.vm.is_some() && machines.is_none(),
-            lacks_images: config.images.is_some() && images.is_none(),
-        };
-        let (guard, own) = (shared.clone(), holdings.clone());
-        let host = host
-            .images(images.clone())
-            .guarded(move |id, how| control::check_departure(guard.clone(), own.clone(), id, how));
-        let (reloads, raft) = (Arc::new(Reloads::default()), cluster.clone());
-        let sources = Sources {
-            reloads: Arc::clone(&reloads),
-            calls: calls.clone(),
-            carried: carried.clone(),
-            components: components.clone(),
-            connections,
-            iroh: endpoint.as_ref().map(registry),
-            transport: transport.clone(),
-            cluster: Box::new(cluster),
-            machines: machines.clone(),
-            images: images.clone(),
-        };
-        let router = router
-            .add_dispatch(TokensService::descriptor(), host.clone())
-            .add_dispatch(ClusterAdminService::descriptor(), host)
-            .add(KvServer::new(KvHost {
-                replica: Arc::clone(&replica),
-                directory: directory.clone(),
-            }))
-            .add(NodeServer::new(ClientStore(Arc::clone(&replica))));
-        let services = router.services().map(|it| it.name).collect();
-        let routing = Arc::new(Routing::new(
-            shared.clone(),
-            transport.clone(),
-            config.server.mode,
-            services,
-        )?);
-        let roles = gate.clone();
-        let page = match (config.node.metrics, config.key_file()) {
-            (Some(address), Some(key)) => Some(PageKeys::new(
-                address,
-                &small_file::read(key)?,
-                move |key| roles.covers(key, Role::Viewer),
-            )),
-            _ => None,
-        };
-        let control = ControlHost {
-            shared: shared.clone(),
-            routing: Arc::clone(&routing),
-            carried: carried.clone(),
-            gate: gate.clone(),
-            admissions: admissions.clone(),
-            raft: transport.clone(),
-            holdings,
-            page: page.clone(),
-            certificates: certificates.clone(),
-            data: Arc::new(data.clone().into()),
-            started: std::time::Instant::now(),
-        };
-        let callers = carried.clone();
-        let router = router
-            .add(ControlServer::new(control.clone()))
-            // The gate requires an administrator, as for each method without a rule.
-            .inspect(|_: &Caller<'_>| Ok(()))
-            .layer(from_fn(move |request: Request, next: Next| {
-                callers.note_caller(&request);
-                let checked = own_folder.check(&request);
-                async move {
-                    checked?;
-                    next.run(request).await
-                }
-            }))
-            .layer(gate.clone())
-            .layer(carried)
-            .layer(Measure::server(&calls));
+        let holdings = hosts.holdings(&config, storage.trash);
+        let sources = metric_sources(&member, &hosts, &components);
+        let router = route_services(&config, &member, &holdings, &components);
+        let control = control_host(&config, &member, &router, &sources, holdings, certificates)?;
+        let router = add_control_and_layers(router, &member, &control, &sources.calls);
         config.server.migration = served(&config, &disabled);
-        let runner = match &endpoint {
-            Some(endpoint) => {
-                let contents = images.as_ref().map(ImageHost::protocol);
-                let server = move |router| {
-                    let server = IrohServer::new(router);
-                    match contents {
-                        Some(contents) => server.beside(image::ALPN, contents),
-                        None => server,
-                    }
-                };
-                let served = endpoint.clone();
-                config.server.runner_on(router, served, server).await?
-            }
-            None => config.server.runner(router).await?,
-        };
-        let configured = (config.server.migration.clone(), config.carry());
-        routing.configure(configured, loaded.is_pinned()?, |strategy| {
-            routing.served.set(strategy);
-            Ok(())
-        })?;
-        let running = runner.migration(routing.served.clone()).start()?;
+        let running = serve(&config, &loaded, router, &member, &hosts, &control.routing).await?;
+
         let (sources, events) = (Arc::new(sources), Events::default());
-        if let Some((address, keys)) = config.node.metrics.zip(page) {
-            let shared = shared.clone();
-            let site = Site {
-                others: Box::new(move || Box::pin(control::others(shared.clone()))),
-                sources: Arc::clone(&sources),
-                events: events.clone(),
-                host: Host::new(data.clone(), certificates),
-                keys,
-                settings: PageSettings::of(&loaded)?,
-            };
-            let bound = site.serve(address, &running);
-            bound.map_err(|status| format!("node.metrics = {address}: {}", status.message()))?;
-        }
+        serve_page(&config, &loaded, &running, &control, &sources, &events)?;
         record_start(&events, &config, file);
+        let routing = Arc::clone(&control.routing);
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch(sources, events.clone()));
-        let introducer = Introducer {
-            status: raft.clone(),
-            directory: directory.clone(),
-            transport: transport.clone(),
-            gate: gate.clone(),
-            admissions: admissions.clone(),
-        };
-        tasks.spawn(introducer.run());
-        let members = directory.clone();
-        tasks.spawn(distances.measure(transport.clone(), move |id| members.channel(id).ok()));
-        if let Some(endpoint) = endpoint.clone() {
-            let network = config.server.network.clone();
-            tasks.spawn(async move { network.join_relays(&endpoint).await });
-        }
-        tasks.spawn(control::find_moved_members(shared.clone()));
-        tasks.spawn(control::admit_admins(
-            shared.clone(),
-            gate.clone(),
-            admissions.clone(),
-        ));
-        tasks.spawn(admissions.follow());
-        if let Some(machines) = &machines {
-            tasks.spawn(publisher.run(machines.clone()));
-        }
-        tasks.spawn(control::watch_removal(shared, machines.clone()));
-        tasks.spawn(async move {
-            let report = || control.own_report();
-            tokio::join!(
-                control.routing.follow(),
-                control::drive(&control.shared, &report)
-            );
-        });
-        let (data, id) = (data.clone(), config.node.id);
-        tasks.spawn(async move { enter(&data, id, directory).await });
+        tasks.spawn(watch(Arc::clone(&sources), events.clone()));
+        spawn_cluster_tasks(&mut tasks, &config, &member, &hosts, distances, control);
         Ok(Self {
             running,
-            endpoint,
+            endpoint: member.endpoint,
             grace: config.server.shutdown_grace,
-            calls,
+            calls: sources.calls.clone(),
             routing,
-            gate,
+            gate: member.gate,
             components,
-            machines,
-            images,
-            reloads,
+            machines: hosts.machines,
+            images: hosts.images,
+            reloads: Arc::clone(&sources.reloads),
             events,
             files: (loaded.clone(), Mutex::new(loaded)),
-            raft,
-            replica,
+            raft: member.status,
+            replica: member.replica,
             _renewal: renewal,
             tasks,
             _watched: watched,
             disabled,
-            _folder: folder,
+            _folder: storage.folder,
         })
     }
 
@@ -586,6 +274,475 @@ impl Node {
             let _ = tokio::time::timeout(CLOSE_PATIENCE, endpoint.close()).await;
         }
     }
+}
+
+/// The folders of a starting node.
+struct Storage {
+    folders: Arc<Folders>,
+    trash: Trash,
+    /// Dropped last, so that no other process uses the folder before.
+    folder: DataFolder,
+}
+
+impl Storage {
+    /// Locks the data folder, and removes the drafts of an earlier run.
+    fn open(config: &NodeConfig) -> Result<Self, Failure> {
+        let data = &config.node.data;
+        let folder = DataFolder::open(data, &config.raft.cluster, config.node.id);
+        let folder = folder.map_err(|error| format!("node.data: {error}"))?;
+        if data.join(RESTORING).exists() {
+            return Err(format!(
+                "node.data: the restore of {} was interrupted: repeat `node restore`",
+                data.display()
+            )
+            .into());
+        }
+        control::remove_drafts(data);
+        let trash = Trash::new(data).kept_for(Duration::from_secs(
+            86_400 * u64::from(config.node.trash_days.get()),
+        ));
+        let image_folders = config
+            .vm
+            .iter()
+            .map(|it| &it.images)
+            .chain(config.images.iter().map(|it| &it.shared));
+        let folders = Arc::new(Folders::new(data, image_folders.cloned().collect()));
+        Ok(Self {
+            folders,
+            trash,
+            folder,
+        })
+    }
+}
+
+/// The parts that make a starting node a member of its cluster. The fields are dropped in the reverse order of their creation.
+struct Member {
+    status: Members,
+    publisher: Publisher,
+    own_folder: Arc<OwnFolder>,
+    shared: Shared,
+    directory: Directory,
+    admissions: AdmissionStore,
+    replica: Arc<Replica>,
+    gate: Gate,
+    transport: Transport,
+    endpoint: Option<Endpoint>,
+    connections: Connections,
+}
+
+impl Member {
+    /// Binds the endpoint, reads the access rules, and starts the Raft engine.
+    async fn open(config: &NodeConfig, folders: &Arc<Folders>) -> Result<Self, Failure> {
+        let data = &config.node.data;
+        let connections = Connections::new();
+        let endpoint = bind_endpoint(config, &connections).await?;
+        let dialler = Dialler::new(config, endpoint.as_ref())?;
+        let transport = dialler.transport(config)?;
+        let gate = Gate::open(&config.node.access, policy())?;
+
+        let members = config.members.iter();
+        let members = members.map(|it| (it.id, it.info().to_string())).collect();
+        let replica = Arc::new(Replica::open(&transport, &data.join("raft"), members).await?);
+        folders.hold(&["identity", "raft/log.redb", "raft/state.redb"]);
+        let admissions = AdmissionStore::open(Arc::clone(&replica), gate.clone(), config).await?;
+        let directory = Directory::new(Arc::clone(&replica), config.members.clone(), dialler);
+        let shared = Shared::new(
+            config.node.id,
+            Arc::clone(&replica),
+            directory.clone(),
+            Generation::open(data)?,
+        );
+        let own_folder = Arc::new(OwnFolder::open(shared.clone(), config, Arc::clone(folders)));
+        let publisher = Publisher::new(shared.clone());
+        let mut status = replica.cluster();
+        if let Some(me) = config.own_member() {
+            status = status.key(*me.key.as_bytes());
+        }
+        Ok(Self {
+            status,
+            publisher,
+            own_folder,
+            shared,
+            directory,
+            admissions,
+            replica,
+            gate,
+            transport,
+            endpoint,
+            connections,
+        })
+    }
+}
+
+/// The hosts of machines and images. A host is missing if the configuration has none, or if one of its files is damaged.
+struct Hosts {
+    machines: Option<VmHost<Qemu>>,
+    images: Option<ImageHost>,
+}
+
+impl Hosts {
+    async fn open(
+        config: &NodeConfig,
+        storage: &Storage,
+        member: &Member,
+        components: &Components,
+        disabled: &mut Disabled,
+    ) -> Result<Self, Failure> {
+        let used: Arc<OnceLock<VmHost<Qemu>>> = Arc::default();
+        let images = match (&config.images, &member.endpoint) {
+            (Some(settings), Some(endpoint)) => {
+                let used = config.vm.is_some().then(|| Arc::clone(&used));
+                let config = image_config(config, settings, storage, member);
+                let opened = open_images(settings, config, endpoint, used).await;
+                disabled.unless_damaged("images", IMAGES, opened, components)?
+            }
+            _ => None,
+        };
+        let machines = match &config.vm {
+            Some(settings) => {
+                let (id, data) = (config.node.id, &config.node.data);
+                let nodes = Nodes {
+                    id,
+                    directory: member.directory.clone(),
+                    access: member.gate.access().clone(),
+                };
+                let images = images.clone();
+                let images = images.map(|images| (images, others(id, member.directory.clone())));
+                let configs = machine_configs(settings, data, storage, member);
+                let opened = open_machines(settings, data, configs, nodes, images).await;
+                disabled.unless_damaged("machines", MACHINES, opened, components)?
+            }
+            None => None,
+        };
+        if let Some(machines) = &machines {
+            let _ = used.set(machines.clone());
+            storage.folders.hold(&["machines.redb", "run"]);
+        }
+        if images.is_some() {
+            storage
+                .folders
+                .hold(&["cache/images.redb", "cache/contents"]);
+        }
+        // A new image folder gets its label before the node is ready. The probe reports a wrong one.
+        let _ = storage.folders.check();
+        Ok(Self { machines, images })
+    }
+
+    fn holdings(&self, config: &NodeConfig, trash: Trash) -> Holdings {
+        Holdings {
+            machines: self.machines.clone(),
+            images: self.images.clone(),
+            trash,
+            lacks_machines: config.vm.is_some() && self.machines.is_none(),
+            lacks_images: config.images.is_some() && self.images.is_none(),
+        }
+    }
+}
+
+/// Starts the renewal of the node's certificate. This precedes each use of the certificate, so that a node starts after it has expired.
+fn renew_certificates(config: &NodeConfig) -> (Option<Renewal>, Holder) {
+    let tls = config.server.tls();
+    let renewal = tls.map(|tls| Renewal::start(tls, NODE_VALIDITY));
+    let certificates = Holder {
+        folder: config.authority_folder(),
+        tls: tls.cloned(),
+    };
+    certify_own_host(config, &certificates);
+    (renewal, certificates)
+}
+
+/// Binds the iroh endpoint, if the node needs one.
+async fn bind_endpoint(
+    config: &NodeConfig,
+    connections: &Connections,
+) -> Result<Option<Endpoint>, Failure> {
+    if !config.needs_iroh() {
+        return Ok(None);
+    }
+    let builder = config.server.endpoint()?.hooks(connections.clone());
+    let endpoint = builder.bind().await.map_err(|error| {
+        let address = config
+            .server
+            .iroh_bind()
+            .map(|address| format!(" = {address}"))
+            .unwrap_or_default();
+        format!("iroh.bind{address}: {error:#}: {PORT_HINT}")
+    })?;
+    Ok(Some(endpoint))
+}
+
+/// Starts the probes that report the health of the node's components.
+fn start_probes(
+    config: &NodeConfig,
+    storage: &Storage,
+    member: &Member,
+    hosts: &Hosts,
+    components: &Components,
+    distances: &Distances,
+) -> Vec<Watched> {
+    let directory = member.directory.clone();
+    let is_member = move |id| directory.members().iter().any(|it| it.id == id);
+    let mut watched = probes::start(
+        config,
+        components,
+        raft_condition(
+            Arc::clone(&member.replica),
+            Arc::clone(&member.own_folder),
+            member.directory.clone(),
+        ),
+        (&member.transport, is_member, distances.clone()),
+        member.endpoint.as_ref(),
+        hosts.machines.as_ref(),
+    );
+    watched.extend(probes::watch_storage(
+        components,
+        Arc::clone(&storage.folders),
+        Arc::clone(&member.replica),
+        hosts.machines.clone(),
+        hosts.images.clone(),
+    ));
+    watched
+}
+
+/// Creates the counters of the node, and collects them with the other sources of its metrics.
+fn metric_sources(member: &Member, hosts: &Hosts, components: &Components) -> Sources {
+    Sources {
+        reloads: Arc::default(),
+        calls: Metrics::new(),
+        carried: Carried::default(),
+        components: components.clone(),
+        connections: member.connections.clone(),
+        iroh: member.endpoint.as_ref().map(registry),
+        transport: member.transport.clone(),
+        cluster: Box::new(member.status.clone()),
+        machines: hosts.machines.clone(),
+        images: hosts.images.clone(),
+    }
+}
+
+/// Returns a router with the services that a cluster can move between transports.
+fn route_services(
+    config: &NodeConfig,
+    member: &Member,
+    holdings: &Holdings,
+    components: &Components,
+) -> Router {
+    let reports = StatusReports::new(VERSION)
+        .cluster(member.status.clone())
+        .peers(member.connections.clone());
+    let mut router = Router::new()
+        .add(components.server())
+        .add(components.reporter().server())
+        .add(reports.server())
+        .add(member.replica.raft_server());
+    if let Some(machines) = &holdings.machines {
+        router = router.add(machines.server());
+    }
+    if let Some(images) = &holdings.images {
+        router = router.add(images.server());
+    }
+    let host = ClusterHost::new(Parts {
+        replica: Arc::clone(&member.replica),
+        status: member.status.clone(),
+        transport: member.transport.clone(),
+        directory: member.directory.clone(),
+        gate: member.gate.clone(),
+        admissions: member.admissions.clone(),
+        authority: config.authority_folder(),
+        machines: holdings.machines.clone(),
+        runs_machines: config.vm.is_some(),
+        copies: config.node.data.join("machines.copy.new"),
+    });
+    let (shared, own) = (member.shared.clone(), holdings.clone());
+    let host = host
+        .images(holdings.images.clone())
+        .guarded(move |id, how| control::check_departure(shared.clone(), own.clone(), id, how));
+    router
+        .add_dispatch(TokensService::descriptor(), host.clone())
+        .add_dispatch(ClusterAdminService::descriptor(), host)
+        .add(KvServer::new(KvHost {
+            replica: Arc::clone(&member.replica),
+            directory: member.directory.clone(),
+        }))
+        .add(NodeServer::new(ClientStore(Arc::clone(&member.replica))))
+}
+
+/// Creates the control service, which moves the services of `router` between transports.
+fn control_host(
+    config: &NodeConfig,
+    member: &Member,
+    router: &Router,
+    sources: &Sources,
+    holdings: Holdings,
+    certificates: Holder,
+) -> Result<ControlHost, Failure> {
+    let services = router.services().map(|it| it.name).collect();
+    let routing = Arc::new(Routing::new(
+        member.shared.clone(),
+        member.transport.clone(),
+        config.server.mode,
+        services,
+    )?);
+    let gate = member.gate.clone();
+    let page = match (config.node.metrics, config.key_file()) {
+        (Some(address), Some(key)) => Some(PageKeys::new(
+            address,
+            &small_file::read(key)?,
+            move |key| gate.covers(key, Role::Viewer),
+        )),
+        _ => None,
+    };
+    Ok(ControlHost {
+        shared: member.shared.clone(),
+        routing,
+        carried: sources.carried.clone(),
+        gate: member.gate.clone(),
+        admissions: member.admissions.clone(),
+        raft: member.transport.clone(),
+        holdings,
+        page,
+        certificates,
+        data: Arc::new(config.node.data.clone().into()),
+        started: std::time::Instant::now(),
+    })
+}
+
+/// Adds the services that both transports always carry, and the layers that check and count all calls.
+fn add_control_and_layers(
+    router: Router,
+    member: &Member,
+    control: &ControlHost,
+    calls: &Metrics,
+) -> Router {
+    let (callers, own_folder) = (control.carried.clone(), Arc::clone(&member.own_folder));
+    router
+        .add(ControlServer::new(control.clone()))
+        // The gate requires an administrator, as for each method without a rule.
+        .inspect(|_: &Caller<'_>| Ok(()))
+        .layer(from_fn(move |request: Request, next: Next| {
+            callers.note_caller(&request);
+            let checked = own_folder.check(&request);
+            async move {
+                checked?;
+                next.run(request).await
+            }
+        }))
+        .layer(member.gate.clone())
+        .layer(control.carried.clone())
+        .layer(Measure::server(calls))
+}
+
+/// Starts the servers of both transports.
+async fn serve(
+    config: &NodeConfig,
+    loaded: &ConfigFile,
+    router: Router,
+    member: &Member,
+    hosts: &Hosts,
+    routing: &Routing,
+) -> Result<Running, Failure> {
+    let runner = match member.endpoint.clone() {
+        Some(endpoint) => {
+            let contents = hosts.images.as_ref().map(ImageHost::protocol);
+            let server = move |router| {
+                let server = IrohServer::new(router);
+                match contents {
+                    Some(contents) => server.beside(image::ALPN, contents),
+                    None => server,
+                }
+            };
+            config.server.runner_on(router, endpoint, server).await?
+        }
+        None => config.server.runner(router).await?,
+    };
+    let configured = (config.server.migration.clone(), config.carry());
+    routing.configure(configured, loaded.is_pinned()?, |strategy| {
+        routing.served.set(strategy);
+        Ok(())
+    })?;
+    Ok(runner.migration(routing.served.clone()).start()?)
+}
+
+/// Serves the metrics and the status page, if `node.metrics` is set.
+fn serve_page(
+    config: &NodeConfig,
+    loaded: &ConfigFile,
+    running: &Running,
+    control: &ControlHost,
+    sources: &Arc<Sources>,
+    events: &Events,
+) -> Result<(), Failure> {
+    let Some((address, keys)) = config.node.metrics.zip(control.page.clone()) else {
+        return Ok(());
+    };
+    let shared = control.shared.clone();
+    let site = Site {
+        others: Box::new(move || Box::pin(control::others(shared.clone()))),
+        sources: Arc::clone(sources),
+        events: events.clone(),
+        host: Host::new(config.node.data.clone(), control.certificates.clone()),
+        keys,
+        settings: PageSettings::of(loaded)?,
+    };
+    let bound = site.serve(address, running);
+    bound.map_err(|status| format!("node.metrics = {address}: {}", status.message()))?;
+    Ok(())
+}
+
+/// Spawns the tasks that keep the node in step with its cluster.
+fn spawn_cluster_tasks(
+    tasks: &mut JoinSet<()>,
+    config: &NodeConfig,
+    member: &Member,
+    hosts: &Hosts,
+    distances: Distances,
+    control: ControlHost,
+) {
+    let Member {
+        shared,
+        directory,
+        admissions,
+        gate,
+        transport,
+        ..
+    } = member;
+    let introducer = Introducer {
+        status: member.status.clone(),
+        directory: directory.clone(),
+        transport: transport.clone(),
+        gate: gate.clone(),
+        admissions: admissions.clone(),
+    };
+    tasks.spawn(introducer.run());
+    let members = directory.clone();
+    tasks.spawn(distances.measure(transport.clone(), move |id| members.channel(id).ok()));
+    if let Some(endpoint) = member.endpoint.clone() {
+        let network = config.server.network.clone();
+        tasks.spawn(async move { network.join_relays(&endpoint).await });
+    }
+    tasks.spawn(control::find_moved_members(shared.clone()));
+    tasks.spawn(control::admit_admins(
+        shared.clone(),
+        gate.clone(),
+        admissions.clone(),
+    ));
+    tasks.spawn(admissions.clone().follow());
+    if let Some(machines) = &hosts.machines {
+        tasks.spawn(member.publisher.clone().run(machines.clone()));
+    }
+    tasks.spawn(control::watch_removal(
+        shared.clone(),
+        hosts.machines.clone(),
+    ));
+    tasks.spawn(async move {
+        let report = || control.own_report();
+        tokio::join!(
+            control.routing.follow(),
+            control::drive(&control.shared, &report)
+        );
+    });
+    let (data, id, directory) = (config.node.data.clone(), config.node.id, directory.clone());
+    tasks.spawn(async move { enter(&data, id, directory).await });
 }
 
 /// Adds the host in the node's own URL to its certificate, because the address may have changed.
@@ -687,6 +844,25 @@ fn record_start(events: &Events, config: &NodeConfig, file: &Path) {
     }
 }
 
+/// Returns the configuration of the image service, with the providers and relays that it may dial.
+fn image_config(
+    config: &NodeConfig,
+    settings: &ImageSettings,
+    storage: &Storage,
+    member: &Member,
+) -> ImageConfig {
+    // Other members report the relays of this node as a part of their addresses.
+    let own_relays = config.server.network.relays();
+    let own_relays = own_relays.iter().map(ToString::to_string);
+    let relays = Vec::from_iter(settings.relays.iter().cloned().chain(own_relays));
+    ImageConfig::new(&config.node.data)
+        .trash(storage.trash.clone())
+        .access(member.gate.access())
+        .members(others(config.node.id, member.directory.clone()))
+        .providers(settings.providers.iter().map(Provider::from))
+        .relays(relays)
+}
+
 /// Opens the image service. Images that are used by machines are kept in the cache.
 async fn open_images(
     settings: &ImageSettings,
@@ -762,6 +938,28 @@ impl Nodes {
         }
         self.directory.channel(node.id)
     }
+}
+
+/// Returns the configurations of the machine service, which asks the cluster before it creates or receives a machine, and of QEMU.
+fn machine_configs(
+    settings: &VmSettings,
+    data: &Path,
+    storage: &Storage,
+    member: &Member,
+) -> (HostConfig, QemuConfig) {
+    let (creator, receiver) = (member.publisher.clone(), member.publisher.clone());
+    let folders = Arc::clone(&storage.folders);
+    let host = HostConfig::default()
+        .health_check_addresses(settings.health_check_addresses.clone())
+        .trash(storage.trash.clone())
+        .copied(member.replica.is_in_doubt())
+        .verified_storage(move || folders.check().map_err(Status::failed_precondition))
+        .before_create(move |vm| creator.clone().claim(vm))
+        .before_receive(move |vm| receiver.clone().announce(vm));
+    let qemu = QemuConfig::new(data)
+        .bridges(settings.bridges.clone())
+        .port_addresses(settings.port_addresses.clone());
+    (host, qemu)
 }
 
 /// Opens the machine service. Machines can migrate to the other nodes. Their disks can be based on images, which are
