@@ -125,7 +125,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Answers the leader's question whether this member can read some commands. An engine that wraps another one passes the call on.
     ///
     /// # Errors
-    /// Returns `UNIMPLEMENTED` if the engine cannot tell. The leader then accepts commands without asking this member.
+    /// Returns `UNIMPLEMENTED` if the engine cannot tell. The leader then accepts commands without the confirmation of this member.
     fn check(
         &self,
         from: MemberId,

@@ -7,7 +7,7 @@ use blixard_raft_transport::{
     Network, Transport, TransportConfig,
     openraft::{Machine, Started, State, engine_config, start},
 };
-use blixard_rpc::{Channel, Code, Memory, Router, message};
+use blixard_rpc::{Channel, Memory, Router, message};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +81,7 @@ async fn few_large_entries_cause_a_snapshot() {
 }
 
 #[tokio::test]
-async fn a_command_that_the_previous_release_misreads_is_refused_beside_a_silent_member() {
+async fn a_learner_that_has_never_answered_blocks_no_command() {
     let folder = Folder::new("started");
     let Started { raft, cluster, .. } = lead(&folder).await;
     cluster.write(note(1, None)).await.unwrap();
@@ -89,11 +89,8 @@ async fn a_command_that_the_previous_release_misreads_is_refused_beside_a_silent
     raft.add_learner(2, BasicNode::default(), false)
         .await
         .unwrap();
-    cluster.write(note(1, Some(0))).await.unwrap();
-    let last = raft.client_write(note(1, Some(7))).await.unwrap().log_id;
-    let refusal = cluster.write(note(1, None)).await.unwrap_err();
-    assert_eq!(refusal.code(), Code::InvalidArgument);
-    assert!(refusal.message().contains("member 2"), "{refusal}");
-    let next = raft.client_write(note(1, Some(7))).await.unwrap().log_id;
-    assert_eq!(next.index, last.index + 1);
+    for owner in [Some(0), None] {
+        cluster.write(note(1, owner)).await.unwrap();
+        raft.client_write(note(1, owner)).await.unwrap();
+    }
 }

@@ -31,7 +31,7 @@ use super::{
     format::{Decode, Encode},
     framed::{Unreadable, read_entries, read_snapshot},
     observed::Observed,
-    readers::{self, Electors, Readers},
+    readers::{self, Electors, Readers, require_program},
     snapshot_data::SnapshotData,
     snapshot_file::SnapshotFile,
     state_store,
@@ -299,10 +299,16 @@ where
             Ask::Heartbeat => {
                 let (request, refusal) = self.open_entries(from, &message).await?;
                 refusal.map_or(Ok(()), Err)?;
-                // Leaders of earlier releases do not tell whether they have a majority.
-                let (_, notes) = self.open::<AppendEntriesRequest<C>>(&message)?;
-                readers.hear(from, notes.as_ref(), true);
-                if let Some(age) = notes.map_or(Some(0), |it| it.majority_age_ms) {
+                let majority_age_ms = match self.open::<AppendEntriesRequest<C>>(&message)? {
+                    (_, notes @ Some(_)) => {
+                        let notes = require_program(from, notes)?;
+                        readers.hear(from, &notes, true);
+                        notes.majority_age_ms
+                    }
+                    // A leader whose `Carry` has no `adapter_state` sends no notes, and cannot tell whether it has a majority.
+                    (_, None) => Some(0),
+                };
+                if let Some(age) = majority_age_ms {
                     observed.progress().confirm(Duration::from_millis(age));
                 }
                 let answer = raft.append_entries(request).await.map_err(stopped)?;

@@ -63,6 +63,12 @@ impl<C: RaftTypeConfig> Splitter<C> {
             .or_else(|| self.request.prev_log_id.clone())
     }
 
+    /// Drops the entries that remain to be sent.
+    pub(super) fn without_entries(mut self) -> Self {
+        self.request.entries.truncate(self.taken);
+        self
+    }
+
     /// Encodes the next part.
     pub(super) fn next(&mut self, store: Option<StoreId>) -> Result<Vec<u8>, String> {
         let mut out = Vec::with_capacity(FIRST_BYTES);
@@ -127,7 +133,7 @@ pub(super) fn read_entries<C: RaftTypeConfig>(
     applied: Option<u64>,
 ) -> Result<(WithStore<AppendEntriesRequest<C>>, Option<Unreadable>)> {
     let Some(bytes) = bytes.strip_prefix(&FRAMED) else {
-        return read_unframed(bytes);
+        return Ok((read_heartbeat(bytes)?, None));
     };
     let ((Part(vote), Part(prev_log_id), Part(leader_commit), store), mut rest) =
         take_from_bytes::<(_, _, _, Option<[u8; 16]>)>(bytes).map_err(malformed)?;
@@ -174,26 +180,13 @@ pub(super) fn read_entries<C: RaftTypeConfig>(
 
 /// Decodes a request in the form of a heartbeat, with which a leader may open its stream. Entries in that form have no length, so a
 /// misread command would shift all later bytes. They are refused unread.
-fn read_unframed<C: RaftTypeConfig>(
-    bytes: &[u8],
-) -> Result<(WithStore<AppendEntriesRequest<C>>, Option<Unreadable>)> {
-    let (Part(vote), Part(prev_log_id), count) =
-        from_bytes::<(_, _, u64)>(bytes).map_err(malformed)?;
-    if count == 0 {
-        return Ok((WithStore::from_bytes(bytes).map_err(malformed)?, None));
+fn read_heartbeat<C: RaftTypeConfig>(bytes: &[u8]) -> Result<WithStore<AppendEntriesRequest<C>>> {
+    type Head<C> = (Part<VoteOf<C>>, Part<Option<LogIdOf<C>>>, u64);
+    let (_vote, _previous, count) = from_bytes::<Head<C>>(bytes).map_err(malformed)?;
+    if count > 0 {
+        return Err(Status::failed_precondition(UNFRAMED));
     }
-    let message = AppendEntriesRequest {
-        vote,
-        prev_log_id,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    let unreadable = Unreadable {
-        index: first_index(&message),
-        cause: OLD_LEADER.to_owned(),
-    };
-    let store = None;
-    Ok((WithStore { message, store }, Some(unreadable)))
+    WithStore::from_bytes(bytes).map_err(malformed)
 }
 
 /// Returns whether the entries follow each other, and no log id is newer than the leader.
@@ -263,7 +256,7 @@ pub(super) fn read_snapshot<C: RaftTypeConfig>(
     };
     let Some(bytes) = bytes.strip_prefix(&FRAMED) else {
         if has_own_nodes::<C>() {
-            return Err(unreadable(OLD_LEADER));
+            return Err(unreadable(UNFRAMED));
         }
         let (head, rest) = WithStore::take_from(bytes).map_err(malformed)?;
         return after_store(rest)
@@ -280,7 +273,7 @@ pub(super) fn read_snapshot<C: RaftTypeConfig>(
     })
 }
 
-const OLD_LEADER: &str = "the leader runs a release before 0.1.2, which sends values without their length; run 0.1.2 on all members first";
+const UNFRAMED: &str = "the leader sends values without their length, as releases before 0.2.0 can: upgrade the leader";
 
 const FRAMED: [u8; 10] = [0xff; 10];
 const LENGTH_BYTES: usize = 4;

@@ -9,8 +9,7 @@ use openraft::{
 
 /// Creates the inquiry of the member `me`: a pre-vote request of a candidate without a log in term 0, in which no election takes place.
 ///
-/// A pre-vote changes nothing at the receiver, and the response contains the receiver's last log id and its vote. Members of earlier
-/// releases answer as well, but do not state their data folder.
+/// A pre-vote changes nothing at the receiver, and the response contains the receiver's last log id and its vote.
 pub(super) fn inquiry<C: RaftTypeConfig<NodeId = u64>>(me: u64) -> VoteRequest<C> {
     let candidate = LeaderIdOf::<C>::new(TermOf::<C>::default(), me);
     VoteRequest::new(VoteOf::<C>::from_leader_id(candidate, false), None)

@@ -185,7 +185,7 @@ where
     /// - An id only restricts who may answer as the member. It is never changed, except by removing the member and adding it again.
     /// - The folder has an entry of the leader's own term, and thus all entries that were committed before. So the id of an empty folder,
     ///   with which the member has replaced a lost one, is not added before the folder has all data.
-    /// - The change applies only to the membership that was read. Members that earlier releases run ignore the field.
+    /// - The change applies only to the membership that was read.
     ///
     /// The engine keeps the streams to members whose information changes, so the clients of these streams learn the id from the responses.
     async fn add_missing_stores(&self, folder: &Folder, metrics: &RaftMetrics<C>) -> bool {

@@ -81,7 +81,7 @@ impl<T: Decode> Decode for Ballot<T> {
     }
 }
 
-/// What members tell each other beside the messages of the engine. Releases up to 0.1.1 ignore notes, and send none.
+/// What members tell each other beside the messages of the engine.
 #[message]
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notes {
@@ -91,7 +91,7 @@ pub(super) struct Notes {
     pub(super) wants_roster: bool,
     /// In the response: the members that the sender knows.
     pub(super) roster: Bytes,
-    /// The program of the sender. Releases up to 0.1.2 send none of the following fields.
+    /// The program of the sender. Each heartbeat and each response states it.
     pub(super) program: u64,
     /// Hash of the sender's table of the programs of all members.
     pub(super) readers_hash: u64,
@@ -181,20 +181,18 @@ mod tests {
 
     const STORE: [u8; 16] = [7; 16];
 
-    /// Checks that the message arrives with and without an id, and that earlier releases, which decode `T` alone, accept both.
+    /// Checks that the message arrives with and without an id.
     fn check<T: Encode + Decode + fmt::Debug>(message: &T) {
         for store in [None, Some(StoreId::from(STORE))] {
             let sent = encode(1, &WithStore { message, store }).unwrap();
             let received: WithStore<T> = decode(&sent).unwrap();
             assert_eq!(received.store, store);
             assert_eq!(format!("{:?}", received.message), format!("{message:?}"));
-            let earlier: T = decode(&sent).unwrap();
-            assert_eq!(format!("{earlier:?}"), format!("{message:?}"));
         }
     }
 
     #[test]
-    fn earlier_releases_accept_every_kind_of_message_with_an_id() {
+    fn every_kind_of_message_arrives_with_its_id() {
         let vote = VoteOf::<C>::new(3, 2);
         let last = Some(LogId::new_term_index(3, 300));
         check(&VoteRequest::<C>::new(vote, last));

@@ -76,18 +76,16 @@ fn a_request_keeps_its_bytes() {
 }
 
 #[test]
-fn entries_without_a_length_are_refused_with_the_remedy() {
+fn only_a_heartbeat_is_read_without_a_frame() {
     let unframed = |commands: &[String]| {
         let (message, store) = (request(commands).request, Some([7; 16].into()));
         let bytes = WithStore { message, store }.to_bytes().unwrap();
-        read_entries::<With<String>>(&bytes, None).unwrap()
+        read_entries::<With<String>>(&bytes, None)
     };
-    let (read, unreadable) = unframed(&["a".to_owned()]);
-    let unreadable = unreadable.unwrap();
-    assert!(read.message.entries.is_empty() && read.message.leader_commit.is_none());
-    assert!(unreadable.index == 5 && unreadable.cause.contains("run 0.1.2 on all members"));
+    let refusal = unframed(&["a".to_owned()]).err().unwrap();
+    assert_eq!(refusal.message(), UNFRAMED);
 
-    let (read, unreadable) = unframed(&[]);
+    let (read, unreadable) = unframed(&[]).unwrap();
     assert!(unreadable.is_none() && read.store.is_some());
     assert_eq!(read.message.leader_commit.unwrap().index, 3);
 }

@@ -39,7 +39,7 @@ use crate::{
         format::{Decode, Encode},
         framed::{Splitter, write_snapshot},
         observed::{Observed, UNREADABLE},
-        readers::Readers,
+        readers::{Readers, require_program},
         snapshot_data::SnapshotData,
         snapshot_file::SnapshotFile,
         store_id::StoreId,
@@ -141,6 +141,7 @@ impl<C: RaftTypeConfig, K: Clone, D> Clients<C, K, D> {
             purpose,
             was_refused: false,
             was_ever_refused: false,
+            is_outdated: false,
             carry: self.carry.clone(),
             folder: self.folder.clone(),
             shared: Arc::clone(&self.shared),
@@ -184,6 +185,8 @@ pub struct Client<C, K, D = SnapshotFile> {
     /// Whether the member has refused the last entries. It then gets one part at a time, because it will probably refuse them again.
     was_refused: bool,
     was_ever_refused: bool,
+    /// Whether the last response came from a release that can misread commands. Such a member gets no entries.
+    is_outdated: bool,
     carry: K,
     folder: Option<Folder>,
     shared: Arc<Shared>,
@@ -228,12 +231,15 @@ where
             .map_err(|error| self.map_error(action, within, error))
     }
 
-    /// Decodes a response, and passes its notes on.
+    /// Decodes a response, and passes its notes on. A response without a program counts neither as a vote nor as an acknowledgement.
     fn open<A: Decode>(&mut self, answer: &RaftMessage) -> Result<A, SendError> {
         let Noted(WithStore { message, store }, notes) = decode(answer)?;
+        let notes = require_program(self.to, notes);
+        self.is_outdated = notes.is_err();
+        let notes = notes.map_err(SendError::Refused)?;
         self.store = self.store.or(store);
         if let Some(readers) = self.readers() {
-            readers.hear(self.to, notes.as_ref(), false);
+            readers.hear(self.to, &notes, false);
         }
         Ok(message)
     }
@@ -585,6 +591,11 @@ where
     async fn send(&mut self, mut unsent: Splitter<C>) -> Result<(), SendError> {
         self.client.was_ever_refused |= self.client.was_refused;
         unsent.is_careful = self.client.was_ever_refused;
+        // The response to an empty request shows whether the member has been upgraded.
+        let is_probe = self.client.is_outdated;
+        if is_probe {
+            unsent = unsent.without_entries();
+        }
         let payload = unsent
             .next(self.client.store)
             .map_err(|cause| self.client.unsendable(cause))?;
@@ -613,6 +624,10 @@ where
         });
         self.unsent = Some(unsent).filter(|it| !it.is_done());
         self.sent_bytes += bytes;
+        if is_probe {
+            // The engine's next request would follow the entries that were left out, so it needs a new stream.
+            return Err(stream_ended());
+        }
         Ok(())
     }
 

@@ -3,9 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use blixard_rpc::{
-    Code, Message as _, Result, Status,
-    codec::Codec,
-    internal::{has_one_reading, write_stored_unchecked},
+    Code, Message as _, Result, Status, codec::Codec, internal::write_stored_unchecked,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -46,7 +44,7 @@ pub(crate) async fn check<'a, T: Serialize + DeserializeOwned + 'static>(
         values: std::slice::from_ref(&value),
         blocks_engine: false,
     };
-    if let Some(refusal) = poll.run::<T>().await.pop().flatten() {
+    if let Some(refusal) = poll.run().await.pop().flatten() {
         return Err(refusal);
     }
     let hash = blake3::hash(&value).into();
@@ -97,7 +95,7 @@ pub(crate) async fn check_entries<C: RaftTypeConfig>(
             values,
             blocks_engine: true,
         };
-        verdicts.extend(poll.run::<C::D>().await);
+        verdicts.extend(poll.run().await);
     }
     let verdicts = positions.into_iter().zip(verdicts);
     verdicts.filter_map(|(at, it)| Some((at, it?))).collect()
@@ -127,11 +125,11 @@ struct Poll<'a> {
 
 impl Poll<'_> {
     /// Returns the refusal of each value, if there is one.
-    async fn run<T: Serialize + DeserializeOwned>(&self) -> Vec<Option<Status>> {
-        let electors = lock(&self.readers.state).electors();
+    async fn run(&self) -> Vec<Option<Status>> {
+        let mut electors = lock(&self.readers.state).electors();
         let (mut verdicts, mut answered) = (vec![None; self.values.len()], BTreeSet::new());
         // The answer of a member holds for all members with its program.
-        let open = |answered: &BTreeSet<_>| -> Vec<MemberId> {
+        let open = |members: &[MemberId], answered: &BTreeSet<_>| -> Vec<MemberId> {
             let state = lock(&self.readers.state);
             let is_settled = |id| {
                 state.needs_no_question(id)
@@ -139,14 +137,17 @@ impl Poll<'_> {
                         .program_of(id)
                         .is_some_and(|it| answered.contains(&it))
             };
-            let members = electors.members.iter().copied();
-            members.filter(|id| !is_settled(*id)).collect()
+            members
+                .iter()
+                .copied()
+                .filter(|id| !is_settled(*id))
+                .collect()
         };
         let has_majority = |open: &[MemberId]| {
             let voters = &electors.voters;
             open.iter().filter(|id| voters.contains(id)).count() * 2 < voters.len()
         };
-        let mut pending = open(&answered);
+        let mut pending = open(&electors.members, &answered);
         let ask = |id| async move { (id, self.ask(id).await) };
         let mut answers: FuturesUnordered<_> = pending.iter().copied().map(ask).collect();
         let (began, mut failure) = (Instant::now(), String::new());
@@ -154,7 +155,7 @@ impl Poll<'_> {
             if verdicts.iter().all(Option::is_some) {
                 return verdicts;
             }
-            let open = open(&answered);
+            let open = open(&electors.members, &answered);
             pending.retain(|id| open.contains(id));
             let is_needed = |id: &MemberId| !has_majority(&open) || self.may_answer(*id, began);
             if !pending.iter().any(is_needed) || began.elapsed() >= self.patience() {
@@ -166,28 +167,23 @@ impl Poll<'_> {
             pending.retain(|it| *it != id);
             match answer {
                 Ok(Answer { refusals, notes }) => {
-                    self.readers.hear(id, notes.as_ref(), false);
-                    answered.extend(notes.map(|it| it.program));
+                    if let Some(notes) = notes {
+                        self.readers.hear(id, &notes, false);
+                        answered.insert(notes.program);
+                    }
                     for (at, cause) in refusals {
                         if let Some(verdict) = verdicts.get_mut(at as usize) {
                             *verdict = Some(self.refusal(id, &cause, "upgrade that member first"));
                         }
                     }
                 }
+                // The engine of the member cannot tell. `Engine::check` promises that such a member blocks no command.
                 Err(status) if status.code() == Code::Unimplemented => {
-                    self.readers.hear(id, None, false);
+                    electors.members.retain(|member| *member != id);
                 }
                 Err(status) => failure = format!(" (member {id}: {})", status.message()),
             }
         };
-        let silent = lock(&self.readers.state).silent_member();
-        for (verdict, value) in verdicts.iter_mut().zip(self.values) {
-            if let Some(id) = silent.filter(|_| verdict.is_none() && !has_one_reading::<T>(value)) {
-                let cause = "it has never answered or runs 0.1.2, which would take a flattened `None` or a variant of an untagged enum for another `#[message]`";
-                *verdict =
-                    Some(self.refusal(id, cause, "start that member with 0.2 or later first"));
-            }
-        }
         let state = &mut *lock(&self.readers.state);
         state.absent.extend(&unanswered);
         for (verdict, value) in verdicts.iter_mut().zip(self.values) {

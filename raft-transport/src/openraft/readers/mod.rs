@@ -14,6 +14,6 @@ mod registry;
 mod trace;
 
 pub(super) use check::{check, check_entries};
-pub(super) use program::executable;
+pub(super) use program::{executable, require_program};
 pub(super) use question::{Subject, answer};
 pub(super) use registry::{Electors, Readers};

@@ -12,19 +12,30 @@ use std::{
     sync::OnceLock,
 };
 
+use blixard_rpc::{Result, Status};
+
 use super::outline::Outline;
-use crate::random::random;
+use crate::{MemberId, openraft::with_store::Notes, random::random};
 
-/// Id of a program.
+/// Id of a program. No program has the id 0, which stands for an unknown program in the tables that members store and send.
 pub(super) type ProgramId = u64;
-
-/// Stands for the releases up to 0.1.2, which announce no program and answer no question.
-pub(super) const SILENT: ProgramId = 0;
 
 /// Returns the id of this program with the types `T`. One executable can contain several versions of a command.
 pub(super) fn id<T: 'static>(outline: &Outline) -> ProgramId {
     let types = (type_name::<T>(), TypeId::of::<T>());
-    hash(format!("{:?}", (executable(), types, outline)).as_bytes()).max(SILENT + 1)
+    hash(format!("{:?}", (executable(), types, outline)).as_bytes()).max(1)
+}
+
+/// Returns the notes of a member, if they state its program.
+///
+/// # Errors
+/// Returns `FAILED_PRECONDITION` otherwise. The member then runs a release that can misread commands, and cannot be asked about them.
+pub(crate) fn require_program(member: MemberId, notes: Option<Notes>) -> Result<Notes> {
+    notes.filter(|notes| notes.program != 0).ok_or_else(|| {
+        Status::failed_precondition(format!(
+            "member {member} runs a release before 0.2.0: upgrade all members to 0.2.0 first, or stop them and upgrade them together"
+        ))
+    })
 }
 
 /// Returns a hash of the file that contains this code, or a random number if the file cannot be read. The first call reads the file.

@@ -39,7 +39,9 @@ pub(crate) fn answer<C: RaftTypeConfig>(
     question: Bytes,
 ) -> Result<Bytes> {
     let question = Question::decode(Codec::Protobuf, question)?;
-    readers.hear(from, question.notes.as_ref(), false);
+    if let Some(notes) = &question.notes {
+        readers.hear(from, notes, false);
+    }
     let refusal = |(at, value): (u64, &Bytes)| {
         let mut cause = if question.are_nodes {
             read_stored::<C::Node>(value).err()?

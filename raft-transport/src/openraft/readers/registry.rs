@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     outline::Outline,
-    program::{self, ProgramId, SILENT},
+    program::{self, ProgramId},
     trace,
 };
 use crate::openraft::format::postcard;
@@ -109,20 +109,17 @@ impl Readers {
     /// Returns the notes for a member, with the table if the member has another one.
     pub(crate) fn notes_for(&self, id: MemberId) -> Notes {
         let state = lock(&self.state);
-        let differs = state.hashes.get(&id) != Some(&state.hash);
-        state.notes(differs && state.program_of(id) != Some(SILENT))
+        state.notes(state.hashes.get(&id) != Some(&state.hash))
     }
 
     /// Records the notes of a member. Only the leader hears from all members, so the table of a follower merely fills gaps.
-    pub(crate) fn hear(&self, from: MemberId, notes: Option<&Notes>, is_leader: bool) {
-        let program = notes.map_or(SILENT, |it| it.program);
-        let told = notes.filter(|it| !it.readers.is_empty());
+    pub(crate) fn hear(&self, from: MemberId, notes: &Notes, is_leader: bool) {
+        let program = notes.program;
+        let told = Some(notes).filter(|it| !it.readers.is_empty());
         let told = told.and_then(|it| postcard::from_bytes::<Table>(&it.readers).ok());
         let state = &mut *lock(&self.state);
         state.absent.remove(&from);
-        state
-            .hashes
-            .insert(from, notes.map_or(0, |it| it.readers_hash));
+        state.hashes.insert(from, notes.readers_hash);
         if told.is_none() && state.program_of(from) == Some(program) {
             return;
         }
@@ -175,16 +172,9 @@ impl State {
         self.table.programs.get(&id).copied()
     }
 
-    /// Returns a member that runs a release without notes, or that nobody has heard of.
-    pub(super) fn silent_member(&self) -> Option<MemberId> {
-        let mut members = self.electors().members.into_iter();
-        members.find(|id| self.program_of(*id).is_none_or(|it| it == SILENT))
-    }
-
     /// Returns whether a question to this member would tell nothing.
     pub(super) fn needs_no_question(&self, id: MemberId) -> bool {
-        self.program_of(id)
-            .is_some_and(|it| it == self.own || it == SILENT)
+        self.program_of(id) == Some(self.own)
     }
 
     /// Returns the outlines of this member and of another one.
@@ -228,51 +218,43 @@ mod tests {
 
     fn member(me: MemberId) -> Readers {
         let readers = Readers::default();
-        readers.start::<Types<Nothing>>(me, || Electors {
-            members: vec![1, 2, 3],
-            voters: vec![1, 2, 3],
-        });
+        readers.start::<Types<Nothing>>(me, electors);
         readers
     }
 
-    #[test]
-    fn members_of_earlier_releases_are_not_asked() {
-        let leader = member(1);
-        leader.hear(2, None, false);
-        assert!(!lock(&leader.state).needs_no_question(3));
-        leader.hear(3, Some(&Notes::default()), false);
-        assert!(
-            [2, 3]
-                .iter()
-                .all(|id| lock(&leader.state).needs_no_question(*id))
-        );
-        assert!(leader.notes_for(3).readers.is_empty());
+    fn electors() -> Electors {
+        Electors {
+            members: vec![1, 2, 3],
+            voters: vec![1, 2, 3],
+        }
     }
 
     #[test]
-    fn a_member_is_silent_until_it_states_a_program() {
-        let leader = member(1);
-        let silent = || {
-            let id = lock(&leader.state).silent_member();
-            (id, leader.are_alike())
+    fn a_member_is_asked_until_it_states_this_program() {
+        // A stored table lacks member 2, and has no program for member 3.
+        let table = Table {
+            programs: [(3, 0)].into(),
+            ..Table::default()
         };
-        leader.hear(2, Some(&member(2).notes()), false);
-        assert_eq!(silent(), (Some(3), false));
-        leader.hear(3, None, false);
-        assert_eq!(silent(), (Some(3), false));
-        leader.hear(3, Some(&member(3).notes()), false);
-        assert_eq!(silent(), (None, true));
+        let leader = Readers::stored(&postcard::to_vec(&table).unwrap(), drop);
+        leader.start::<Types<Nothing>>(1, electors);
+        for id in [2, 3] {
+            assert!(!lock(&leader.state).needs_no_question(id) && !leader.are_alike());
+            leader.hear(id, &member(id).notes(), false);
+            assert!(lock(&leader.state).needs_no_question(id));
+        }
+        assert!(leader.are_alike());
     }
 
     #[test]
     fn tables_are_sent_only_until_they_agree() {
         let (leader, follower) = (member(1), member(2));
-        leader.hear(3, Some(&member(3).notes()), false);
+        leader.hear(3, &member(3).notes(), false);
         let heartbeat = || {
             let request = leader.notes_for(2);
-            follower.hear(1, Some(&request), true);
+            follower.hear(1, &request, true);
             let response = follower.notes_for(1);
-            leader.hear(2, Some(&response), false);
+            leader.hear(2, &response, false);
             [request, response].map(|it| !it.readers.is_empty())
         };
         assert_eq!(heartbeat(), [true, true]);

@@ -23,6 +23,7 @@ use blixard_rpc::{Code, Streaming};
 use super::*;
 use crate::openraft::{
     Durability, Machine, OpenRaft, State, StateReader, StateStore, StoreOptions, Types, open,
+    with_store::Notes,
 };
 use crate::{Engine, ReceivedSnapshot, snapshot::TemporaryFile};
 
@@ -49,6 +50,8 @@ struct Hub(Arc<Mutex<Reach>>);
 struct Reach {
     members: BTreeMap<u64, In>,
     cut: BTreeSet<u64>,
+    /// Members whose responses state no program, with the number of append streams that were opened to them.
+    outdated: BTreeMap<u64, u32>,
 }
 
 impl Hub {
@@ -70,6 +73,24 @@ impl Hub {
     fn mend(&self, member: u64) {
         self.0.lock().unwrap().cut.remove(&member);
     }
+
+    /// Removes the content of the notes if the response comes from an outdated member.
+    fn response(&self, from: u64, response: RaftMessage) -> RaftMessage {
+        if !self.0.lock().unwrap().outdated.contains_key(&from) {
+            return response;
+        }
+        let notes = response.payload.windows(4).position(|it| it == b"\0nb\0");
+        RaftMessage::new(response.term, response.payload.slice(..notes.unwrap() + 4))
+    }
+
+    /// Waits until the leader has opened two further append streams to an outdated member, and so has given up one.
+    async fn reopened(&self, member: u64) {
+        let streams = || self.0.lock().unwrap().outdated[&member];
+        let before = streams();
+        while streams() < before + 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -89,7 +110,8 @@ impl Carry for Wire {
         _: Duration,
     ) -> Result<RaftMessage, SendError> {
         let there = self.hub.reach(self.from, to)?;
-        Ok(there.ask(self.from, ask, message).await?)
+        let response = there.ask(self.from, ask, message).await?;
+        Ok(self.hub.response(to, response))
     }
 
     async fn append(
@@ -102,7 +124,11 @@ impl Carry for Wire {
         let requests = futures_util::stream::poll_fn(move |cx| requests.poll_recv(cx));
         let requests = requests.map(move |it| hub.reach(from, to).map(|_| it));
         let answers = there.append(from, Streaming::new(requests)).await?;
-        Ok(answers.map(|it| it.map_err(SendError::from)).boxed())
+        let hub = self.hub.clone();
+        if let Some(streams) = hub.0.lock().unwrap().outdated.get_mut(&to) {
+            *streams += 1;
+        }
+        Ok(answers.map(move |it| Ok(hub.response(to, it?))).boxed())
     }
 
     async fn snapshot(
@@ -279,6 +305,57 @@ async fn a_leadership_transfer_is_immediate() {
         .await
         .unwrap();
     write([to], ["two".to_owned()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_program_gets_no_entries_until_its_upgrade() {
+    let (hub, members) = cluster().await;
+    write(&members, ["before".to_owned()]).await;
+    for member in &members {
+        member.raft.runtime_config().elect(false);
+    }
+    let leader = &leader(&members).await.raft;
+    let mut followers = members.iter().map(|it| &it.raft);
+    let follower = followers.find(|it| it.node_id() != leader.node_id());
+    let (follower, id) = follower.map(|it| (it, *it.node_id())).unwrap();
+
+    hub.0.lock().unwrap().outdated.insert(id, 0);
+    let unacknowledged = write(&members, ["noticed".to_owned()]).await;
+    timeout(LONG.unwrap(), hub.reopened(id)).await.unwrap();
+    let withheld = write(&members, ["withheld".to_owned()]).await;
+    timeout(LONG.unwrap(), hub.reopened(id)).await.unwrap();
+    assert!(follower.metrics().borrow_watched().last_log_index < Some(withheld));
+    let replication = leader.metrics().borrow_watched().replication.clone();
+    assert!(replication.unwrap()[&id].map(|it| it.index) < Some(unacknowledged));
+
+    hub.0.lock().unwrap().outdated.clear();
+    let wait = follower.wait(LONG);
+    let caught_up = wait.applied_index_at_least(Some(withheld), "it has caught up");
+    caught_up.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_without_a_program_is_refused_with_the_remedy() {
+    let (hub, _members) = cluster().await;
+    let message = AppendEntriesRequest::<C0> {
+        vote: Vote::new_committed(99, 2),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    let request = WithStore {
+        message,
+        store: None,
+    };
+    let heartbeat = encode(99, &Noted(request, Some(Notes::default()))).unwrap();
+    let follower = hub.reach(2, 1).unwrap();
+    let refusal = follower
+        .ask(2, Ask::Heartbeat, heartbeat)
+        .await
+        .unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition);
+    let expected = "member 2 runs a release before 0.2.0: upgrade all members";
+    assert!(refusal.message().starts_with(expected), "{refusal}");
 }
 
 /// Member that never answers. The flag tells whether it is known to be unreachable.
