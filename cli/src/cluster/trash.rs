@@ -138,9 +138,5 @@ impl Trash {
 }
 
 async fn list(node: Channel) -> Result<Vec<TrashItem>, Status> {
-    match ControlClient::new(node).trash().await {
-        // A node of an earlier release has no trash, and denies a method that it does not know.
-        Err(status) if blixard_node::control::needs_upgrade(&status) => Ok(Vec::new()),
-        items => items?.collect().await,
-    }
+    ControlClient::new(node).trash().await?.collect().await
 }

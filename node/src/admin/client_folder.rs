@@ -42,7 +42,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// Returns an error if the folder does not contain a cluster, or if a member runs a release before 0.1.2.
+    /// Returns an error if the folder does not contain a cluster, or if a member runs a release before 0.2.0.
     pub async fn updated(prefer: Prefer, folder: &Path) -> Result<(Self, Vec<u64>), Failure> {
         let mut admin = Self::preferring(prefer, folder).await?;
         // Meanwhile, the first calls connect. With an outdated certificate, only the renewal succeeds.

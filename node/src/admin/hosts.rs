@@ -28,7 +28,7 @@ pub(crate) async fn remove(folder: &Path, id: u64, force: bool) -> Result<String
     change(folder, async |admin, cluster| {
         let is_member = cluster.list().await?.members.iter().any(|it| it.id == id && it.status != MemberStatus::Joined);
         let lost = if is_member { left_on(admin, id).await?.join(", ") } else { String::new() };
-        // A leader of 0.1.2 does not ask the node what it would lose.
+        // The leader refuses too, but names only the machines if there are any. The operator needs the whole list to decide on --force.
         if !lost.is_empty() && !force {
             return Err(format!(
                 "the cluster would lose {lost} with node {id}: move machines with `blixard member drain {id}`, copy images with \

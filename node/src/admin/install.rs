@@ -17,7 +17,7 @@ use std::{
 use clap::Args;
 
 use super::{init, join, status};
-use crate::{Failure, certificates::authority, durable, output::say, relays::RelayArgs};
+use crate::{Failure, durable, output::say, relays::RelayArgs};
 
 /// Arguments of `node install`.
 #[derive(Args, Debug)]
@@ -120,16 +120,10 @@ async fn write_node(options: &Options) -> Result<PathBuf, Failure> {
             options.iroh_only,
         );
     };
-    match join::enrol(token, home, listen, Some(options.port), true).await? {
-        (_, Some((_, file))) => Ok(file),
-        // A member of an earlier release admits the client.
-        (_, None) => {
-            fs::remove_dir_all(home.join("client"))?;
-            fs::remove_file(home.join("members"))?;
-            fs::remove_file(home.join(authority::CERTIFICATE_FILE))?;
-            Err("the token was for a client: create another one with `--role node`".into())
-        }
-    }
+    let (_, node) = join::enrol(token, home, listen, Some(options.port), true).await?;
+    let (_, file) =
+        node.ok_or("the token was for a client: create another one with `--role node`")?;
+    Ok(file)
 }
 
 fn execute(program: &str, arguments: &[&str]) -> io::Result<()> {

@@ -24,7 +24,7 @@ use crate::{
         token::Token,
         tokens::{Tokens as _, TokensClient, id_of},
     },
-    control::{Control as _, Fate, Listed, needs_upgrade},
+    control::{Control as _, Fate, Listed},
     monitor::inventory,
     output::{self, say},
     quoted::quoted,
@@ -106,9 +106,6 @@ async fn in_files(admin: &Admin, list: &ListResponse) -> (InFiles, Vec<String>) 
                     .filter(|it| !is_member(it))
                     .for_each(|it| listed.entry(it).or_default().push(id));
             }
-            Err(status) if needs_upgrade(&status) => gaps.push(format!(
-                "node {id} needs an upgrade to list its file of roles"
-            )),
             Err(status) if status.code() == Code::PermissionDenied => {
                 eprintln!(
                     "only operators and administrators see the clients, and the keys in the files of roles"

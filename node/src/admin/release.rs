@@ -8,7 +8,7 @@ pub(super) fn check_release(id: u64, version: &str) -> Result<()> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "node {id} runs {}: first upgrade all nodes to 0.1.2, with the command line of that release; nothing was changed",
+        "node {id} runs {}: first upgrade all nodes to 0.2.0, with the command line of that release; nothing was changed",
         OneLine(version)
     )))
 }
@@ -19,7 +19,7 @@ fn is_supported(version: &str) -> bool {
     numbers.is_ok_and(|numbers| numbers[..] >= OLDEST_RELEASE[..])
 }
 
-const OLDEST_RELEASE: [u32; 3] = [0, 1, 2];
+const OLDEST_RELEASE: [u32; 3] = [0, 2, 0];
 
 #[cfg(test)]
 mod tests {
@@ -28,16 +28,16 @@ mod tests {
     #[test]
     fn releases_before_the_oldest_and_unknown_ones_are_refused() {
         for version in [
-            "0.1.2",
-            "0.1.2+9f307b3e00",
-            "0.1.10",
-            "0.2.0-rc.1",
+            "0.2.0",
+            "0.2.0+ad0ddcd000",
+            "0.2.1-rc.1",
+            "0.10.0",
             "1.0.0",
             crate::VERSION,
         ] {
             assert!(is_supported(version), "{version}");
         }
-        for version in ["0.1.1+daa35c9900", "0.1.0", "0.1", "", "newest"] {
+        for version in ["0.1.2+9f307b3e00", "0.1.10", "0.1.0", "0.2", "", "newest"] {
             assert!(!is_supported(version), "{version}");
         }
     }

@@ -300,8 +300,6 @@ async fn write(
                 archive.data(data).await?;
             }
             BackupPart::End(size_bytes) => archive.end(size_bytes).await?,
-            // The records name these disks too. Only nodes of earlier releases send the notice.
-            BackupPart::Notice(text) if text.starts_with("the disk ") => {}
             BackupPart::Notice(text) => omissions.add(node.unwrap_or_default(), &text)?,
             BackupPart::Unknown => {
                 return Err("the node has a later release: use its program for the backup".into());

@@ -88,8 +88,7 @@ impl Admission {
         valid.map(|it| it.1)
     }
 
-    /// Deletes the tokens that `keep` rejects, and those of removed issuers, which a leader of an
-    /// earlier release would accept.
+    /// Deletes the tokens that `keep` rejects, and those of removed issuers.
     pub(crate) fn retain_tokens(&mut self, keep: impl Fn(&Record) -> bool) {
         let kept = self.tokens().filter(|it| keep(it));
         let kept: BTreeSet<String> = kept.map(|it| it.key().to_owned()).collect();

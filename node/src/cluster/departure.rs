@@ -3,7 +3,7 @@
 use blixard_rpc::{BoxFuture, CallOptions, Result, call::Request};
 
 /// The way in which a host leaves. The request of `Remove` has no field for it, so it travels as
-/// metadata, which earlier releases ignore.
+/// metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Departure {
     /// The cluster must lose nothing with the host.

@@ -19,8 +19,7 @@ use crate::{config::MemberSettings, replica::Members};
 /// Asks the known members for the others, as long as this node knows no leader.
 ///
 /// All nodes learn new members from the log. A node that was offline when the current leader joined would refuse the log, because it does
-/// not know the key of the leader. The Raft transport learns such keys itself. A node must also give them a role, and must learn them from
-/// nodes of earlier releases.
+/// not know the key of the leader. The Raft transport learns such keys itself. A node must also give them a role.
 ///
 /// What another member says may be outdated. When this node has the log of the leader, it forgets the nodes that are not members.
 pub(crate) struct Introducer {

@@ -167,16 +167,9 @@ impl ControlClient {
                 })?;
             self.losses(action.clone()).await
         };
-        asked.await.unwrap_or_else(|status| {
-            losses(
-                &action,
-                Err(if needs_upgrade(&status) {
-                    Status::unimplemented("the node needs an upgrade")
-                } else {
-                    status
-                }),
-            )
-        })
+        asked
+            .await
+            .unwrap_or_else(|status| losses(&action, Err(status)))
     }
 
     /// Returns the result of `Unrecorded`.
@@ -427,14 +420,6 @@ pub(crate) fn policy(policy: Policy) -> Policy {
         .fold(policy, |policy, (method, role)| {
             policy.needs(format!("/{NAME}/{method}"), role)
         })
-}
-
-/// Returns whether the answer to a method that needs no administrator comes from a release that lacks the method.
-/// Such a node asks for that role before it looks up the method.
-#[must_use]
-pub fn needs_upgrade(status: &Status) -> bool {
-    status.code() == Code::Unimplemented
-        || status.code() == Code::PermissionDenied && status.message().contains("role admin")
 }
 
 pub(crate) const NAME: &str = "blixard.control.v1.ControlService";

@@ -18,8 +18,6 @@ pub(super) struct History {
     seen: BTreeSet<String>,
     /// UUIDs of the copies that must be switched off.
     pub(super) condemned: BTreeSet<String>,
-    /// Version of the records at which machines with a bridge or with addresses were last sent.
-    pub(super) published: Option<u64>,
 }
 
 impl History {

@@ -18,7 +18,6 @@ mod rules;
 mod shared;
 mod verdict;
 
-pub use api::needs_upgrade;
 pub use api::{
     Caller, Contact, Control, ControlClient, ControlService, Credentials, DiskPart, Fate, Listed,
     Move, Placed, Plan, Removal, Report, Traffic, Usage,

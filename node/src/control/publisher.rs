@@ -175,12 +175,6 @@ impl Publisher {
             history.trim(&own);
             return Ok(Some(version));
         }
-        // A leader of 0.1.2 drops the slots, so sending them again at once would not help.
-        let is_repeated = removed.is_empty()
-            && changed
-                .iter()
-                .all(|placed| !placed.hardware.slots.is_empty())
-            && history.published.replace(version) == Some(version);
         while !changed.is_empty() || !removed.is_empty() {
             let (changed, removed) = (
                 changed.split_off(changed.len().saturating_sub(BATCH)),
@@ -195,7 +189,7 @@ impl Publisher {
                     .await?;
             }
         }
-        Ok(is_repeated.then_some(version))
+        Ok(None)
     }
 
     /// Switches off a copy that was lost or has a successor, and ends a migration to a lost node.

@@ -97,18 +97,6 @@ impl Create {
             .create_with_hardware(name.clone(), spec, hardware.clone(), Change::default())
             .await
             .map_err(|it| of_node(node, it))?;
-        // A node of 0.1.2 compares only the specification.
-        if !created.changed
-            && !vms
-                .get_hardware(name.clone())
-                .await?
-                .hardware
-                .has(&hardware)
-        {
-            return Err(Error::failed(format!(
-                "node {node} has a machine {name} with another network: edit or delete it, or use another name"
-            )));
-        }
         let machine = Machine::new(nodes, node, created.vm);
         network::warn(&machine, &hardware).await;
         machine.finish(self.start).await

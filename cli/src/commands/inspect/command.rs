@@ -220,4 +220,5 @@ const WAITING: &str = "still waiting for the server";
 
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 
-const NOT_ENABLED: &str = "the server has not enabled inspection; add `.inspect(Allow::peers([key]))` to its `serve(..)`, or upgrade the node";
+const NOT_ENABLED: &str =
+    "the server has not enabled inspection; add `.inspect(Allow::peers([key]))` to its `serve(..)`";

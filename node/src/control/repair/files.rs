@@ -68,7 +68,7 @@ pub(crate) async fn admit_admins(shared: Shared, gate: Gate, admissions: Admissi
                 }
             };
             if let Err(status) = admitted.await {
-                tracing::warn!(%status, "the new administrator has its role only on this node, until an upgraded leader admits it");
+                tracing::warn!(%status, "the new administrator has its role only on this node, until the leader admits it");
                 sleep(5 * INTERVAL).await;
             }
         }

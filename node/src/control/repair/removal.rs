@@ -102,9 +102,7 @@ pub(crate) async fn watch_removal(shared: Shared, machines: Option<VmHost<Qemu>>
         let answers = ask(&shared).await;
         // A member that is behind may not know that this node was added again. A recovery skips many
         // terms, so its survivor is always ahead.
-        let is_current = |it: &Removal| {
-            (it.term, it.index) >= shared.replica.position() || it.term == 0 && !is_led()
-        };
+        let is_current = |it: &Removal| (it.term, it.index) >= shared.replica.position();
         let newest = answers
             .into_iter()
             .filter(is_current)

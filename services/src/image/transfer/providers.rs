@@ -66,13 +66,6 @@ impl Providers {
         self.members().chain(self.known.values().cloned())
     }
 
-    /// Returns the configured form of a relay's URL. Earlier releases report it with a token.
-    fn relay(&self, named: &RelayUrl) -> Option<&RelayUrl> {
-        self.relays
-            .iter()
-            .find(|it| it.origin() == named.origin() && it.path() == named.path())
-    }
-
     /// Returns the configured addresses of a provider that a caller has named.
     ///
     /// # Errors
@@ -88,10 +81,8 @@ impl Providers {
         };
         for address in named.addrs {
             match address {
-                TransportAddr::Relay(relay) if self.relay(&relay).is_some() => {
-                    provider
-                        .addrs
-                        .extend(self.relay(&relay).cloned().map(TransportAddr::Relay));
+                TransportAddr::Relay(relay) if self.relays.contains(&relay) => {
+                    provider.addrs.insert(TransportAddr::Relay(relay));
                 }
                 address if provider.addrs.contains(&address) => {}
                 address => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blixard_rpc::{Context, Result, Status, Streaming, iroh_service};
+use blixard_rpc::{Context, Result, Streaming, iroh_service};
 
 use super::{
     hardware::{CheckHardwareResponse, GetHardwareResponse, Hardware},
@@ -300,16 +300,10 @@ impl VmsClient {
     /// Calls `CheckHardware` if the hardware has a bridge, a MAC address, an address of a port, or slots.
     ///
     /// # Errors
-    /// Returns `UNIMPLEMENTED` if the node needs an upgrade, and the errors of the call.
+    /// Returns the errors of the call.
     pub async fn ensure_supported(&self, hardware: &Hardware) -> Result<()> {
-        if !hardware.depends_on_node() {
-            return Ok(());
-        }
-        let node = self.check_hardware(hardware.clone()).await?;
-        if !node.keeps_slots && !hardware.slots.is_empty() {
-            return Err(Status::unimplemented(
-                "the node needs an upgrade to keep the devices of an edited machine in their slots",
-            ));
+        if hardware.depends_on_node() {
+            self.check_hardware(hardware.clone()).await?;
         }
         Ok(())
     }

@@ -610,6 +610,7 @@ impl<H: Hypervisor> Vms for VmHost<H> {
     async fn check_hardware(&self, hardware: Hardware) -> Result<CheckHardwareResponse> {
         validate::hardware(&hardware)?;
         self.0.shared.hypervisor.check_network(&hardware).await?;
+        // Without this flag, a node of 0.2.0 moves no machine with slots to this node.
         Ok(CheckHardwareResponse { keeps_slots: true })
     }
 

@@ -21,7 +21,7 @@ pub(crate) fn read_offer(offer: &TransferOffer) -> Result<Record> {
     {
         return Err(invalid_offer());
     }
-    // Nodes up to 0.1.1 offer a machine without the overlays that they do not find.
+    // After the move, the sender removes the machine, so an overlay that the offer lacks would be lost.
     if offer.disks.len() < record.disks as usize {
         return Err(Status::data_loss(
             "the sending node has not found all disks of the machine: mount its disk",

@@ -16,8 +16,7 @@ pub(crate) struct Form {
 impl Form {
     /// Returns a text such as `pc-q35-7.2 tcg x86-64-v3 nat`.
     ///
-    /// Nodes of commit `aaa05ce` accept only the first two words. They therefore receive exactly the guests that they can continue: those
-    /// with the processor `qemu64` or KVM, and without NAT.
+    /// The text leaves out the processor if it is `qemu64` or that of KVM, and the network unless it is NAT.
     pub(crate) fn write(&self) -> String {
         let hardware = &self.hardware;
         let accelerator = if self.kvm { "kvm" } else { "tcg" };
@@ -76,7 +75,6 @@ mod tests {
     #[test]
     fn a_form_is_hardware_and_an_accelerator_and_nothing_else() {
         for (model, network, expected) in [
-            // The form that commit `aaa05ce` writes and reads.
             ("qemu64", Network::Unspecified, "pc-q35-7.2 tcg"),
             ("qemu64", Network::Nat, "pc-q35-7.2 tcg nat"),
             ("x86-64-v3", Network::Nat, "pc-q35-7.2 tcg x86-64-v3 nat"),
