@@ -144,10 +144,10 @@ fn current_node() -> Vec<String> {
     vec![env!("CARGO_BIN_EXE_whole_node").to_owned()]
 }
 
-/// Returns the same command for a released node.
+/// Returns the same command for a released node. `BLIXARD_RELEASED` is the path of its program `blixard`.
 fn released_node() -> Vec<String> {
     let program = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
-    let run = "exec \"$0\" run \"$1/node-$2.toml\"";
+    let run = "exec \"$0\" node run \"$1/node-$2.toml\"";
     ["sh", "-c", run, &program].map(str::to_owned).to_vec()
 }
 

@@ -55,6 +55,11 @@ fn the_cluster_of_commit_9f307b3e_starts() {
     check("9f307b3e", Clients::Joined);
 }
 
+#[test]
+fn the_cluster_of_commit_ad0ddcd0_starts() {
+    check("ad0ddcd0", Clients::Joined);
+}
+
 /// Clients of a cluster besides its administrator.
 #[derive(PartialEq)]
 enum Clients {
@@ -109,7 +114,7 @@ async fn store_a_cluster() {
         return;
     }
     let folder = mounted_folder();
-    lab::run(&format!("\"$BLIXARD_RELEASED\" init {FOLDER}"));
+    lab::run(&format!("\"$BLIXARD_RELEASED\" node init {FOLDER}"));
     let mut cluster = Cluster::form(folder, released_node()).await;
     for (index, (key, value)) in pairs().enumerate() {
         patiently(cluster.client.put(&key, "overwritten")).await;
@@ -149,7 +154,7 @@ impl Cluster {
             };
             let token = admin.create_token(viewer).await.unwrap().token;
             lab::run(&format!(
-                "\"$BLIXARD_RELEASED\" join {token} {FOLDER}/{name}"
+                "\"$BLIXARD_RELEASED\" node join {token} {FOLDER}/{name}"
             ));
         }
         assert!(admin.revoke(key_of(REMOVED)).await.unwrap().changed);

@@ -28,7 +28,7 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
     let released = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
     let folder = Folder::new("upgraded");
     let made = Command::new(&released)
-        .arg("init")
+        .args(["node", "init"])
         .arg(folder.path())
         .status();
     assert!(made.await.unwrap().success());
@@ -57,20 +57,6 @@ async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
                 cluster.drain(1).await;
             }
             if (direction, id) == ("upgraded", 1) {
-                // The guest that the released node has started changes to the node's own copy.
-                let files = format!("/proc/{}/fd", processes[&id].1);
-                let reads_source = || {
-                    std::fs::read_dir(&files).unwrap().any(|it| {
-                        std::fs::read_link(it.unwrap().path())
-                            .is_ok_and(|it| it.ends_with("disk.raw"))
-                    })
-                };
-                patiently(async {
-                    while reads_source() {
-                        tokio::time::sleep(Duration::from_millis(100)).await;
-                    }
-                })
-                .await;
                 cluster.owns_the_image().await;
             }
             println!(
