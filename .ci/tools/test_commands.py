@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import re
 import shutil
 import subprocess
 import tomllib
@@ -11,9 +12,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-FRAMEWORK = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["alias"]["test-framework"]
-EXCLUDED = FRAMEWORK.split(" --exclude ")[1:]
-SYSTEM = " -p ".join(["test", *EXCLUDED, "blixard-test-features"])
+ALIASES = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["alias"]
+FRAMEWORK, EXTENDED = ALIASES["test-framework"], ALIASES["test-extended"]
+OTHERS = set(re.findall(r"-p (\S+)", f"{FRAMEWORK} {EXTENDED}")) - {"blixard-test-features"}
+SYSTEM = " --exclude ".join(["test --workspace --features blixard-test-features/nodes", *OTHERS])
 WORKSPACE = "test --workspace"
 
 
@@ -39,24 +41,25 @@ def programs_of(command):
 
 
 def test_each_test_belongs_to_one_command():
-    assert sorted(programs_of(FRAMEWORK) + programs_of(SYSTEM)) == sorted(programs_of(WORKSPACE))
+    programs = [it for command in (FRAMEWORK, EXTENDED, SYSTEM) for it in programs_of(command)]
+    assert sorted(programs) == sorted(programs_of(WORKSPACE))
 
 
-@pytest.mark.parametrize("command", [FRAMEWORK, SYSTEM])
+@pytest.mark.parametrize("command", [FRAMEWORK, EXTENDED, SYSTEM])
 def test_dependencies_are_compiled_once(command):
     others = [unit for key, unit in units(command).items() if key not in units(WORKSPACE)]
-    again = [it for it in others if it["pkg_id"].startswith("registry+") or command == SYSTEM]
+    again = [it for it in others if it["pkg_id"].startswith("registry+") or command != FRAMEWORK]
     names = sorted({it["pkg_id"].rpartition("#")[2] for it in again})
     assert not names, "add the missing features to tests/checks/features/Cargo.toml"
 
 
-def test_the_framework_needs_neither_the_node_nor_its_hosts():
+def test_the_framework_needs_neither_the_node_nor_an_engine_of_raft():
     for unit in units(FRAMEWORK).values():
-        assert unit["target"]["name"] != "blixard_node"
+        assert unit["target"]["name"] not in ("blixard_node", "openraft", "raft", "redb")
         assert not [it for it in unit["features"] if it.endswith("-host")]
 
 
-@pytest.mark.parametrize("command", ["cargo test-framework", "tests/system/run"])
+@pytest.mark.parametrize("command", ["cargo test-framework", "tests/extended", "tests/system/run"])
 def test_ci_runs_the_commands_of_the_readme(command):
     assert f"\n{command} " in (ROOT / "README.md").read_text()
     assert f" {command} ;;" in (ROOT / ".ci/parts/tests").read_text()

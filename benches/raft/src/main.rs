@@ -1,6 +1,6 @@
 //! Benchmark of a cluster with three members over gRPC with mutual TLS, over iroh, and over both. `--list` prints its parts.
 //!
-//! `just bench-raft` takes about 25 minutes. It has these options:
+//! `just bench raft` takes about 25 minutes. It has these options:
 //!
 //! - `--only NAME` runs the parts whose names contain `NAME`, and `--list` prints the names.
 //! - `--quick` only checks that all parts run.

@@ -1,7 +1,7 @@
 //! The clock, tasks, randomness, sockets and files of an operating system, a browser or a simulation, and helpers that know nothing of calls.
 //!
 //! `native/` and `browser/` export the same names. Code that runs in a browser must use these names, because
-//! the timers and `spawn` of tokio compile for WebAssembly, and then panic. `.ci/browser` checks this.
+//! the timers and `spawn` of tokio compile for WebAssembly, and then panic. `.ci/parts/browser` checks this.
 
 mod backoff;
 mod block_on;

@@ -1,6 +1,6 @@
 //! Services that use messages which prost generated from an existing `.proto` file.
 //!
-//! `UPDATE=1 cargo test --workspace --test calls existing` updates the files in `existing/`.
+//! `UPDATE=1 cargo test-framework --test framework existing` updates the files in `existing/`.
 
 use std::{fs, path::PathBuf};
 

@@ -1,6 +1,6 @@
 //! Compares the `.proto` file of a service, and the code that prost generates from this file, with the checked-in versions.
 //!
-//! `UPDATE=1 cargo test --workspace --test calls golden` updates the files.
+//! `UPDATE=1 cargo test-framework --test framework golden` updates the files.
 
 use std::{
     env, fs,

@@ -26,7 +26,7 @@ pub(super) fn run(args: &[&str]) -> Outcome<()> {
             continue;
         }
         if case.interface == Interface::Python && python::script().is_none() {
-            println!("skipped {case}: run `just bench-width`");
+            println!("skipped {case}: run `just bench width`");
         } else {
             let row = measure(case, schedule, options.has("--ours"));
             rows.push(row.map_err(|error| format!("{case}: {error}"))?);

@@ -1,7 +1,7 @@
 //! Sends random values in both directions between generated pairs of services, which differ by one to three edits.
 //!
 //! Each value arrives with its meaning or fails its call, and compatible edits are never refused.
-//! `bash .ci/check long-pairs` runs 3,000 pairs. The source of a pair is in the file that a failure names.
+//! `just check long-pairs` runs 3,000 pairs. The source of a pair is in the file that a failure names.
 
 #![allow(clippy::unwrap_used, reason = "tests say where they fail")]
 

@@ -2,7 +2,7 @@
 
 use blixard_harness::tools::root;
 
-/// `UPDATE_PROTO=1 cargo test --workspace --test calls agreed` accepts compatible changes.
+/// `UPDATE_PROTO=1 cargo test-framework --test framework agreed` accepts compatible changes.
 #[test]
 fn schemas_match_the_checked_in_files() {
     blixard_rpc_schema::check(

@@ -1,4 +1,4 @@
-//! Calls within one machine. `.ci/platforms` also runs these tests under Wine.
+//! Calls within one machine. `.ci/parts/platform` also runs these tests under Wine.
 
 #![cfg(test)]
 

@@ -146,7 +146,7 @@ fn current_node() -> Vec<String> {
 
 /// Returns the same command for a released node. `BLIXARD_RELEASED` is the path of its program `blixard`.
 fn released_node() -> Vec<String> {
-    let program = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
+    let program = env::var("BLIXARD_RELEASED").expect("`just check upgrade` names a released node");
     let run = "exec \"$0\" node run \"$1/node-$2.toml\"";
     ["sh", "-c", run, &program].map(str::to_owned).to_vec()
 }

@@ -1,5 +1,5 @@
 //! Clusters of three nodes that earlier builds have stored start with all their data. Each format has
-//! an archive in `tests/compat/stored/clusters`, which `just store COMMIT` has written.
+//! an archive in `tests/compat/stored/clusters`, which `.ci/release/store COMMIT` has written.
 //!
 //! The data contains ports and absolute paths. The tests therefore run in a lab, where every port is
 //! free and the cluster is always in the same folder.
@@ -107,9 +107,9 @@ async fn check(commit: &str, clients: Clients) {
 
 /// Runs the released node in `BLIXARD_RELEASED`, and writes the archive `BLIXARD_STORED`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes into the sources; `just store` runs it"]
+#[ignore = "writes into the sources; `.ci/release/store` runs it"]
 async fn store_a_cluster() {
-    let archive = env::var("BLIXARD_STORED").expect("`just store` names the archive");
+    let archive = env::var("BLIXARD_STORED").expect("`.ci/release/store` names the archive");
     if !lab::enter() {
         return;
     }

@@ -1,7 +1,7 @@
 //! Nodes of the released commit and current nodes in one cluster. The cluster is upgraded and then downgraded, one node after the other and
 //! under load, and loses no write, machine or image.
 //!
-//! `just upgrade` builds the released node and runs this test. Other runs ignore it, because the build takes minutes.
+//! `just check upgrade` builds the released node and runs this test. Other runs ignore it, because the build takes minutes.
 
 use std::{collections::BTreeMap, env, time::Duration};
 
@@ -23,9 +23,10 @@ use tokio::process::Command;
 use super::{Cluster, current_node, patiently, released_node};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released node; `just upgrade` builds one"]
+#[ignore = "needs a released node; `just check upgrade` builds one"]
 async fn a_cluster_is_upgraded_and_downgraded_without_loss() {
-    let released = env::var("BLIXARD_RELEASED").expect("`just upgrade` names a released node");
+    let released =
+        env::var("BLIXARD_RELEASED").expect("`just check upgrade` names a released node");
     let folder = Folder::new("upgraded");
     let made = Command::new(&released)
         .args(["node", "init"])

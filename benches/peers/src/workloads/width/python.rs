@@ -11,7 +11,7 @@ use tokio::{
 use super::{Caller, Case, caller, expect};
 use crate::Outcome;
 
-/// Returns the script, if `just bench-width` has installed its packages and named it.
+/// Returns the script, if `just bench width` has installed its packages and named it.
 pub(crate) fn script() -> Option<String> {
     env::var("PEERS_PYTHON").ok()
 }

@@ -4,7 +4,7 @@
 //! Control", 2016), which Linux uses for TCP. The sender measures the highest rate of delivery and
 //! the lowest round trip, and sends at that rate. A [`Ceiling`] keeps it from flooding paths that
 //! signal congestion without a queue. CUBIC halves its rate every few losses. The BBR3 of noq collapses
-//! above 2 % of loss and ignores ECN. `just links` compares all three.
+//! above 2 % of loss and ignores ECN. `just bench links` compares all three.
 
 use std::{any::Any, collections::VecDeque, sync::Arc, time::Duration};
 

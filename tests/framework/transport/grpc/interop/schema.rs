@@ -1,6 +1,6 @@
 //! Compares `depot.proto`, from which tonic's clients and servers are generated, with the schema that the trait prints.
 //!
-//! `UPDATE=1 cargo test --workspace --test grpc schema` writes the file.
+//! `UPDATE=1 cargo test-framework --test framework interop::schema` writes the file.
 
 use std::{env, fs, path::Path};
 

@@ -3,7 +3,7 @@
 //! Each test cancels 2,000 calls. With `BLIXARD_CANCELLED_SECONDS=60` it cancels 1,000 calls a second for a minute instead:
 //!
 //! ```sh
-//! BLIXARD_CANCELLED_SECONDS=60 cargo test --workspace --test grpc cancellations
+//! BLIXARD_CANCELLED_SECONDS=60 cargo test-framework --test framework cancellations
 //! ```
 
 use std::{
