@@ -36,6 +36,7 @@ mod versions;
 
 use std::{
     env,
+    iter::repeat_n,
     ops::Range,
     panic::catch_unwind,
     process::Command,
@@ -62,7 +63,9 @@ mod generated_scenarios_keep_the_invariants {
 
 #[test]
 fn a_seed_has_one_history_in_every_process() {
-    for seed in seeds().step_by(101) {
+    // This trial closes several connections at once, in the order of a hash map.
+    let small_pool = repeat_n(trials::seed_of("small_pool"), 4);
+    for seed in seeds().step_by(101).chain(small_pool) {
         let mut other = Command::new(env::current_exe().unwrap());
         other
             .args(["generated_scenarios", "--nocapture"])

@@ -153,7 +153,7 @@ fn the_schema_of_reflection_matches_grpc() {
         let name = format!("grpc/reflection/{version}/reflection.proto");
         let mut ours = protox::compile([name], [package.join("proto")]).unwrap();
         ours.file[0].source_code_info = None;
-        let checked_in = package.join(format!("src/reflection/{version}.bin"));
+        let checked_in = package.join(format!("src/introspection/reflection/{version}.bin"));
         if env::var_os("UPDATE").is_some() {
             fs::write(&checked_in, ours.encode_to_vec()).unwrap();
         }

@@ -221,6 +221,6 @@ fn what_departs_from_the_set_is_told() {
         trait Departing {
             async fn buy(&self, order: Tree) -> Result<Receipt>;
         },
-        "it declares no message that prost would make calls::message::generated::Tree of; is it the set of another .proto?"
+        "it declares no message that prost would make framework::message::generated::Tree of; is it the set of another .proto?"
     );
 }

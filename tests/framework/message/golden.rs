@@ -183,7 +183,7 @@ fn types_of_prost_are_named() {
         "  rpc Mix(Mixed) returns (Tree);",
         "  google.protobuf.Timestamp when = 1;",
         "  repeated Numbers numbers = 2;",
-        "// Tree is declared where prost generated calls::message::generated::Tree from: import that file.",
+        "// Tree is declared where prost generated framework::message::generated::Tree from: import that file.",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n{text}");
     }

@@ -94,7 +94,8 @@ macro_rules! check {
         let subscriber = tracing_subscriber::registry()
             .with($bridge::layer().with_tracer(provider.tracer("test")))
             .with(
-                Targets::new().with_targets([("blixard_rpc", Level::INFO), ("calls", Level::INFO)]),
+                Targets::new()
+                    .with_targets([("blixard_rpc", Level::INFO), (module_path!(), Level::INFO)]),
             );
         let _default = tracing::subscriber::set_default(subscriber);
         call_through_three_services().await;

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use foldhash::fast::FixedState;
 use futures_util::{FutureExt as _, future::join_all};
 
 use super::{
@@ -26,7 +27,7 @@ use crate::{
         retry::send,
     },
     message::{Codec, Result, ServiceDescriptor, Status},
-    platform::lock,
+    platform::{is_simulated, lock, random_u64},
 };
 
 /// A pool of connections to peers, for all services and clients. Prefer [`connect`](crate::connect), which creates a pool.
@@ -82,7 +83,7 @@ struct Inner<C: Connect> {
     config: PoolConfig,
     /// Time for which calls wait for a server that has closed a working connection.
     restart_time: Duration,
-    targets: Mutex<HashMap<C::Peer, Arc<Target<C>>>>,
+    targets: Mutex<HashMap<C::Peer, Arc<Target<C>>, FixedState>>,
 }
 
 impl<C: Connect> Pool<C> {
@@ -102,12 +103,14 @@ impl<C: Connect> Pool<C> {
     }
 
     fn build(connect: C, config: PoolConfig, restart_time: Duration) -> Self {
+        // The order of the map decides the order in which connections are closed, which a simulation must repeat.
+        let seed = if is_simulated() { 0 } else { random_u64() };
         Self {
             inner: Arc::new(Inner {
                 connect: Arc::new(connect),
                 config,
                 restart_time,
-                targets: Mutex::default(),
+                targets: Mutex::new(HashMap::with_hasher(FixedState::with_seed(seed))),
             }),
             retries: true,
         }

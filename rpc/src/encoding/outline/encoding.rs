@@ -342,3 +342,28 @@ pub(crate) const NAMED_BYTES: usize = 1536;
 
 /// Maximum length of the text of a name.
 const MAX_NAME_BYTES: usize = 80;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn natures_keep_their_codes_and_the_reserved_one_is_refused() {
+        for (code, nature) in [
+            (0, Some(Nature::Protobuf)),
+            (4, Some(Nature::Json)),
+            (5, None),
+            (6, Some(Nature::Uuid)),
+            (7, Some(Nature::Digits)),
+        ] {
+            let rest = &[code << 5 | Type::String as u8];
+            let value = Reader { rest, types: 0 }.value();
+            assert_eq!(value.map(|value| value.nature), nature, "{code}");
+            if let Some(value) = value {
+                let mut writer = Writer::default();
+                writer.value(value);
+                assert_eq!(writer.bytes, rest);
+            }
+        }
+    }
+}

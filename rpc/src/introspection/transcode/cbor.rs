@@ -61,7 +61,7 @@ impl<'a> Next<'a> {
         &self,
         read: impl FnOnce(&mut Jiter<'a>) -> jiter::JiterResult<T>,
     ) -> Result<T, E> {
-        read(&mut self.0.borrow_mut()).map_err(|error| E::custom(error.error_type))
+        read(&mut self.0.borrow_mut()).map_err(|error| E::custom(&error.error_type))
     }
 }
 

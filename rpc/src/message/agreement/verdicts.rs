@@ -112,7 +112,7 @@ fn too_large() -> String {
     )
 }
 
-const MALFORMED: &str = "the server cannot read the client's schema; upgrade the server";
+const MALFORMED: &str = "the server cannot read the client's schema; upgrade the older of the two";
 
 /// Number of verdicts that the server of one service remembers. A forgotten verdict costs a client one round trip.
 const MAX_VERDICTS: usize = 256;

@@ -41,8 +41,9 @@ fn dual_and_both_are_synonyms() {
 fn the_documentation_shows_the_defaults() {
     let page = include_str!("../../../docs/runner.toml");
     let shown = parse(page, &[]).unwrap();
-    let least = "mode = 'dual'\ngrpc.plaintext = false\ngrpc.listen = '127.0.0.1:50051'\ngrpc.compression = 'none'\niroh.relays = 'none'";
+    let least = "mode = 'dual'\nreflection = true\ngrpc.plaintext = false\ngrpc.listen = '127.0.0.1:50051'\ngrpc.compression = 'none'\niroh.relays = 'none'";
     let mut least = parse(least, &[]).unwrap();
+    assert!(parse("mode = 'iroh'", &[]).unwrap().reflection);
     assert_eq!(least.dual, DualConfig::default());
     assert_eq!(least.migration, MigrationStrategy::default());
     least.migration = MigrationStrategy::default()

@@ -38,6 +38,11 @@ macro_rules! trials {
 /// Number of seeds in which each trial runs once.
 pub const ROUND: u64 = NAMES.len() as u64 + 4;
 
+/// Returns the first seed of a trial.
+pub fn seed_of(name: &str) -> u64 {
+    NAMES.iter().position(|it| *it == name).unwrap() as u64
+}
+
 trials! {
     traffic: mixed_calls sizes backpressure priorities nested_calls deadline_layer;
     limits: connection_places server_places limit_layer connections memory;

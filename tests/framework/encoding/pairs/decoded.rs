@@ -28,9 +28,7 @@ impl Decoded {
     pub(crate) fn message(message: &DynamicMessage) -> Self {
         let descriptor = message.descriptor();
         let time = |kind| {
-            let time = message
-                .transcode_to::<protox::prost_reflect::prost_types::Duration>()
-                .unwrap();
+            let time = message.transcode_to::<prost_types::Duration>().unwrap();
             Self::Scalar(Meaning::Time(
                 kind,
                 time.seconds as u128 * 1_000_000_000 + time.nanos as u128,
