@@ -180,8 +180,7 @@ async fn the_peak_stays_near_the_total_at_ten_times_the_load() {
 
 /// Each request would take more memory than the process of the server can allocate, or hours.
 #[tokio::test]
-#[ignore = "slow: `tests/extended` runs it"]
-async fn slow_short_requests_of_each_kind_are_refused_under_a_cap() {
+async fn short_requests_of_each_kind_are_refused_under_a_cap() {
     let rows = || decoded::insert(json!(vec![json!({}); 200_000]));
     for way in [Way::Iroh, Way::Grpc] {
         let server = Server::start(way, 160 * MIB).await;
