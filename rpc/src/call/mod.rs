@@ -22,14 +22,11 @@ pub use tokio::sync::mpsc::error::TrySendError;
 pub use self::identity::HttpCaller;
 #[cfg(feature = "grpc-tls")]
 pub(crate) use self::identity::from_hex;
-#[cfg(feature = "grpc-connect")]
-pub(crate) use self::request::PROXY_HEADERS;
 pub(crate) use self::{
     connection::Hook,
     context::Context,
     dispatch::{
-        BoxFuture, Channel, Connect, Dispatch, Layer, LayerState, Permitted, Refused, Silent,
-        Terminal, lowest,
+        BoxFuture, Channel, Connect, Dispatch, Layer, LayerState, Refused, Silent, Terminal, lowest,
     },
     failure::{Contained, catch, contain, contained},
     identity::Peer,
@@ -45,6 +42,8 @@ pub(crate) use self::{
         RerouteSignal, Retrier, Tried, Wait,
     },
 };
+#[cfg(feature = "grpc-connect")]
+pub(crate) use self::{dispatch::Permitted, request::PROXY_HEADERS};
 pub use self::{
     failure::CallError,
     identity::{Certificate, KeyId, Standing},

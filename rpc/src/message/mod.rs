@@ -146,7 +146,7 @@ pub(crate) use self::{
     metadata::{ENTRY_OVERHEAD_BYTES, HEALTH_PROBE, InvalidMetadata, Metadata, PREVIOUS_ATTEMPTS},
     method::{
         AnyCoding, Cache, ErrorDetail, Fingerprint, MethodDescriptor, Priority, ServiceDescriptor,
-        Shape, WEB_ROUTES, file_descriptor_set,
+        Shape, file_descriptor_set,
     },
     size_limits::{
         MAX_MESSAGE_BYTES, MAX_METADATA_BYTES, METADATA_ADVICE, SizeLimits, message_advice,
@@ -156,3 +156,5 @@ pub(crate) use self::{
 };
 #[cfg(feature = "grpc")]
 pub(crate) use metadata::CONNECTION_REFUSED;
+#[cfg(any(feature = "iroh", feature = "grpc"))]
+pub(crate) use method::WEB_ROUTES;

@@ -128,7 +128,7 @@ macro_rules! simulated {
     ($process:ident, $expression:expr) => {
         cfg_select! {
             feature = "testing" => $expression,
-            _ => match *$process.as_ref() {},
+            _ => $process.absent(),
         }
     };
 }

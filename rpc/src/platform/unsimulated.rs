@@ -9,11 +9,17 @@ use std::{
 };
 
 /// The program on a simulated host.
+#[derive(Debug)]
 pub(crate) enum Process {}
 
 impl Process {
     pub(crate) const fn current() -> Option<Arc<Self>> {
         None
+    }
+
+    /// Stands in for a value that only a simulation can compute.
+    pub(crate) const fn absent<T>(&self) -> T {
+        match *self {}
     }
 
     pub(crate) const fn ip(&self) -> IpAddr {

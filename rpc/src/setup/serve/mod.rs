@@ -32,7 +32,8 @@ pub use builder::{Serve, serve};
 pub(super) use error::BindError;
 #[cfg(feature = "monitor")]
 pub use monitor::Monitor;
-pub(crate) use plan::ServerPlan;
+#[cfg(feature = "config")]
+pub(super) use plan::ServerPlan;
 pub use running::Running;
 pub use service_runner::ServiceRunner;
 pub use serving::Serving;

@@ -81,4 +81,6 @@ pub use {client::LivenessConfig, server::Limits};
 pub use crate::message::agreement::{judge_outline, outline_of};
 #[cfg(feature = "iroh")]
 pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
 pub use replay::replay;

@@ -336,10 +336,10 @@ impl GrpcConnector {
                     "a simulation has no TLS, no local sockets and no child processes; use an http address".into(),
                 );
             }
-            let to = peer
-                .address
-                .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
             return simulated!(process, {
+                let to = peer
+                    .address
+                    .map_or_else(|| process.resolve(peer.host(), peer.port()), Ok)?;
                 let (stream, from) = process.connect_tcp(to).await?;
                 let settings = self.settings(peer, Some((from, to)), &stream);
                 Box::pin(Arc::clone(process).run(GrpcConnection::open(stream, settings))).await
