@@ -65,6 +65,28 @@ def test_ci_runs_the_commands_of_the_readme(command):
     assert f" {command} ;;" in (ROOT / ".ci/parts/tests").read_text()
 
 
+@pytest.mark.parametrize(
+    ("arguments", "skips"),
+    [
+        ("", True),
+        ("--skip name", True),
+        ("--nocapture --color never --test-threads 2", True),
+        ("--skip", True),
+        ("name", False),
+        ("--exact 1_gib", False),
+        ("--skip one other", False),
+    ],
+)
+def test_the_quick_command_skips_slow_tests_unless_it_has_a_name(tmp_path, arguments, skips):
+    program = tmp_path / "debug/build/package/hash/out/tests-hash"
+    program.parent.mkdir(parents=True)
+    program.write_text('#!/bin/sh\necho "$@"')
+    program.chmod(0o755)
+    command = [ROOT / ".cargo/run", program, *arguments.split()]
+    passed = subprocess.check_output(command, env=os.environ | {"BLIXARD_QUICK": "1"}, text=True)
+    assert ("--skip=::load::" in passed) == skips
+
+
 def test_only_a_release_build_follows_the_commit(tmp_path):
     def shell(script):
         env = {name: it for name, it in os.environ.items() if name != "BLIXARD_COMMIT"}

@@ -89,6 +89,10 @@ impl Monitor {
                 (StatusCode::FORBIDDEN, FOREIGN_HOST.into())
             }
             ("/metrics", _, Some(metrics)) => (StatusCode::OK, metrics.render()),
+            ("/metrics", ..) => (
+                StatusCode::NOT_FOUND,
+                "this monitor has no metrics; pass those of the layer `Measure` to `Monitor::metrics`\n".into(),
+            ),
             _ => (
                 StatusCode::NOT_FOUND,
                 "the paths are /livez, /readyz and /metrics\n".into(),

@@ -4,9 +4,10 @@ use std::{ops::Deref, time::Duration};
 
 use super::serving::Serving;
 #[cfg(feature = "iroh")]
-use crate::{message::Result, transport::iroh::IrohPeer};
+use crate::transport::iroh::IrohPeer;
+use crate::{message::Result, setup::migration::Migration};
 
-/// The [`Serving`] that a [`ServiceRunner`](super::ServiceRunner) returns. Only the methods below differ.
+/// The [`Serving`] that a [`ServiceRunner`](super::ServiceRunner) returns. It has the methods of that handle, with the differences below.
 #[derive(Debug)]
 pub struct Running(pub(super) Serving);
 
@@ -18,6 +19,20 @@ impl Running {
     pub async fn shutdown(self, grace: Duration) {
         self.0.grace.get_or_init(|| grace);
         self.0.shutdown().await;
+    }
+
+    /// Same as [`Serving::until_signal`].
+    ///
+    /// # Errors
+    /// Returns the errors of that method.
+    pub async fn until_signal(self) -> Result<()> {
+        self.0.until_signal().await
+    }
+
+    /// Returns the migration. To change it, prefer [`apply`](Serving::apply), which checks the new strategy first.
+    #[must_use]
+    pub const fn migration(&self) -> &Migration {
+        &self.0.gates.migration
     }
 
     /// Like [`Serving::replace_ticket`], but returns the content of the new ticket.

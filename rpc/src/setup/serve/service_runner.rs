@@ -24,6 +24,7 @@ use crate::{
 };
 
 /// Serves a [`Router`] on gRPC, on iroh, or on both. Prefer [`serve`](crate::serve), unless the program opens its own sockets.
+/// Unlike `serve`, a runner that is created with [`new`](Self::new) adds no reflection to the router.
 ///
 /// Both transports serve the same handlers, each behind a [`Gate`](crate::runner::Gate) that enforces the [`Migration`]. A service can therefore be moved from
 /// one transport to the other while both are running. Calls in flight continue on their transport, and new calls are redirected.

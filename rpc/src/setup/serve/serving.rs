@@ -24,7 +24,7 @@ use crate::{
     server::peers::ConnectedPeers,
     setup::{
         connect::{Connecting, Group, Target, connect},
-        migration::{Migration, MigrationStrategy, Mode},
+        migration::{MigrationStrategy, Mode},
     },
 };
 #[cfg(feature = "iroh")]
@@ -116,7 +116,7 @@ impl Serving {
     /// has the first ticket.
     ///
     /// # Errors
-    /// Returns `FAILED_PRECONDITION` if the server has a rule or no iroh, or if the change cannot be stored. The ticket then stays the same.
+    /// Returns `FAILED_PRECONDITION` if the server has a rule, admits everyone or has no iroh, or if the change cannot be stored. The ticket then stays the same.
     #[cfg(feature = "iroh")]
     pub fn replace_ticket(&self) -> Result<String> {
         Ok(self.replace_peer()?.ticket())
@@ -193,12 +193,6 @@ impl Serving {
         self.gates.mode
     }
 
-    /// Returns the migration. To change it, prefer [`apply`](Self::apply), which checks the new strategy first.
-    #[must_use]
-    pub const fn migration(&self) -> &Migration {
-        &self.gates.migration
-    }
-
     /// Returns the address with which clients dial this server over iroh, if iroh is served. Its [`ticket`](IrohPeer::ticket) is the
     /// ticket of the server.
     #[cfg(feature = "iroh")]
@@ -207,7 +201,10 @@ impl Serving {
         self.iroh.as_ref().map(ServedIroh::peer)
     }
 
-    /// Serves probes and metrics like [`Serve::monitor`](super::Serve::monitor), but adds no layer. Returns the address.
+    /// Serves probes and metrics like [`Serve::monitor`](super::Serve::monitor), and returns the address.
+    ///
+    /// A started server cannot get a layer. For metrics, add `Measure::server(&metrics)` to its router before the start, and pass the same
+    /// value to [`Monitor::metrics`].
     ///
     /// # Errors
     /// Fails if the address is malformed or in use.

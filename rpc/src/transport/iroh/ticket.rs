@@ -97,8 +97,8 @@ impl Tickets {
     }
 
     pub(super) fn replace(&self, router: &Router) -> Result<()> {
-        let (key, file) = self.key.get().filter(|_| !router.has_rule()).ok_or_else(|| {
-            Status::failed_precondition("the ticket of a server with a rule is no permission; change the rule, or revoke the peer")
+        let (key, file) = self.key.get().filter(|_| !router.names_its_callers()).ok_or_else(|| {
+            Status::failed_precondition("the ticket of a server with a rule or with `allow_everyone` is no permission; change who may call, or revoke the peer")
         })?;
         let edition = new_edition(file.as_ref())?;
         self.secret.send_replace(Some(derive(key, &edition)));

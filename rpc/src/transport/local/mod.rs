@@ -1,6 +1,6 @@
 //! Connections within one machine: local sockets, child processes, and byte streams of the program.
 //!
-//! This module only opens the streams. They carry HTTP/2 through the same client and server as TCP does.
+//! This module only opens the streams. `grpc/` runs HTTP/2 on them, and within it `link/` if this crate is at both ends.
 
 mod child;
 mod given;

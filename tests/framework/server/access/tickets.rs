@@ -141,6 +141,16 @@ async fn only_a_server_without_a_rule_has_a_secret() {
 }
 
 #[tokio::test]
+async fn a_server_that_admits_everyone_cannot_replace_its_ticket() {
+    let open = on_loopback(Safe::default().router()).allow_everyone();
+    let server = open.spawn().await.unwrap();
+    assert_eq!(
+        server.replace_ticket().unwrap_err().code(),
+        Code::FailedPrecondition
+    );
+}
+
+#[tokio::test]
 async fn a_server_behind_the_router_of_iroh_needs_its_ticket_too() {
     let (server, own) = (IrohServer::new(Safe::default().router()), endpoint().await);
     let _protocols = iroh::protocol::Router::builder(own.clone())

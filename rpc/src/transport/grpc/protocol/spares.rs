@@ -1,7 +1,8 @@
 //! [`Spares`]: buffers of large messages that were dropped, kept for the next ones.
 //!
 //! Allocators return large blocks to the kernel. A new buffer then causes a page fault for every 4 KiB, which costs more than receiving the
-//! message over TCP. Over iroh the difference is too small to measure.
+//! message over TCP. Without spares, an echo of 1 to 4 MiB needs about 1.5 times the processor time. Over iroh the difference
+//! is too small to measure.
 
 use std::{collections::VecDeque, mem, sync::Mutex};
 
