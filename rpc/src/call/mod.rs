@@ -1,4 +1,4 @@
-//! The [`Request`] and the [`Response`] that pass through a [`Dispatch`](crate::Dispatch), and their parts.
+//! The [`Request`] and the [`Response`] that pass through a [`Dispatch`], and their parts.
 
 pub(crate) mod connection;
 pub(crate) mod context;

@@ -107,7 +107,7 @@
 //! # Limits
 //! The limits are the same in both codecs, so that the outcome of a call does not depend on its transport:
 //!
-//! - The size limit of a message applies to its content. The limit is 10 MiB, unless [`SizeLimits`](crate::SizeLimits)
+//! - The size limit of a message applies to its content. The limit is 10 MiB, unless [`SizeLimits`]
 //!   or `max_message` of the method change it. The bytes that an encoding or
 //!   a transport adds do not count, up to a 128th of the limit. A message that consists of a single string or of bytes is measured by the
 //!   length of its content, and any other message by the shorter of its encodings. Close to the limit, a list of many small values can be

@@ -21,7 +21,7 @@ const REVISION: &str = "blixard-migration-revision";
 /// transport that carries the service. A [`DualChannel`](super::DualChannel) follows this redirect. Calls that have passed the gate are not
 /// affected by later changes.
 ///
-/// [`ServiceRunner`](super::ServiceRunner) adds a gate for each transport. It redirects only callers that may call the method, so that
+/// [`ServiceRunner`](crate::runner::ServiceRunner) adds a gate for each transport. It redirects only callers that may call the method, so that
 /// others do not learn which services exist. If you add a gate yourself, add it before the layer that checks the callers.
 #[derive(Clone, Debug)]
 pub struct Gate {

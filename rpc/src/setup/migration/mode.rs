@@ -56,7 +56,7 @@ impl fmt::Display for Transport {
     }
 }
 
-/// Transports on which a [`ServiceRunner`](super::ServiceRunner) serves.
+/// Transports on which a [`ServiceRunner`](crate::runner::ServiceRunner) serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
     /// Only gRPC.

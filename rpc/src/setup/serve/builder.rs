@@ -187,7 +187,7 @@ impl Serve {
     /// The hook is a [rule](crate::guide::middleware): it decides who may call, and the server asks for no ticket.
     ///
     /// The hook can fill the session. Its error answers the client's calls, with the same codes as an error
-    /// of [`on_connect`](super::Connecting::on_connect).
+    /// of [`on_connect`](crate::setup::Connecting::on_connect).
     ///
     /// If the hook panics or takes more than 4 seconds, this connection
     /// is refused with `UNAVAILABLE`. The hook cannot call the client. It does not see the calls of the
@@ -559,7 +559,7 @@ impl Serve {
         self
     }
 
-    /// Serves the program that has started this process with [`child`](super::Connecting::child), on standard input and output. The
+    /// Serves the program that has started this process with [`child`](crate::setup::Connecting::child), on standard input and output. The
     /// server shuts down when that connection ends. If the process still runs five seconds after the [`grace`](Self::grace)
     /// period, it exits with status 1. A program that must outlive its client uses [`stream`](Self::stream) instead.
     ///
@@ -630,7 +630,7 @@ impl Serve {
 
 #[cfg(feature = "iroh")]
 impl Serve {
-    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](super::load_or_create_key).
+    /// Reads the secret key from a file, which is created if it does not exist. See [`load_or_create_key`](crate::setup::load_or_create_key).
     ///
     /// # Examples
     /// ```

@@ -16,7 +16,7 @@ use crate::{
 /// One channel over two transports. Calls use the preferred transport, and the other one while the preferred transport is away.
 /// Prefer [`connect`](crate::connect) with [`or`](crate::setup::Connecting::or), unless you need a [`DualConfig`] or the statistics.
 ///
-/// The [module documentation](super::super) describes when the channel switches, and when it returns.
+/// The [module documentation](crate::runner) describes when the channel switches, and when it returns.
 ///
 /// A call continues over the other side only if this is safe: if it is certain that the first side did not process the call, or if the
 /// method is idempotent. A request stream is then sent again from its beginning, for which up to 256 KiB of it are kept. Any
