@@ -298,7 +298,7 @@ impl<'a, L: Link> Call<'a, L> {
         }
     }
 
-    /// Queues the request on a lane. A call that is alone on its lane also writes it; see [`SharedPump`](crate::link::lane::SharedPump).
+    /// Queues the request on a lane. A call that is alone on its lane also writes it; see [`SharedPump`](crate::transport::link::lane::SharedPump).
     fn send_on_lane(&mut self, cx: &mut Context<'_>) -> Result<()> {
         let state = self.connection.state();
         let Some(request) = &self.request else {
