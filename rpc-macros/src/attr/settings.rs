@@ -32,6 +32,8 @@ pub(crate) struct MethodSettings {
     pub(crate) no_side_effects: Option<Ident>,
     /// Key that marks the method as one-way.
     pub(crate) oneway: Option<Ident>,
+    /// Key that lets the handlers of a one-way method overlap.
+    pub(crate) concurrent: Option<Ident>,
     pub(crate) deadline: Option<Duration>,
     /// Variant of `Priority`.
     pub(crate) priority: Option<Ident>,
@@ -86,6 +88,8 @@ pub(crate) fn method_settings<'a>(
             out.inline = setting.flag(errors);
         } else if setting.is("oneway") {
             out.oneway = setting.flag(errors).then_some(setting.key);
+        } else if setting.is("concurrent") {
+            out.concurrent = setting.flag(errors).then_some(setting.key);
         } else if setting.is("deadline") {
             if let Some(text) = setting.text("5s", errors) {
                 out.deadline = or_report(&text, deadline(&text.value()), errors);
@@ -106,6 +110,12 @@ pub(crate) fn method_settings<'a>(
         errors.at(
             key,
             "a one-way method has only side effects: remove `no_side_effects`",
+        );
+    }
+    if let Some(key) = out.concurrent.take_if(|_| out.oneway.is_none()) {
+        errors.at(
+            key,
+            "only one-way handlers wait for each other: remove `concurrent`, or add `oneway`",
         );
     }
     out
@@ -185,6 +195,7 @@ const METHOD_KEYS: &[&str] = &[
     "idempotent",
     "no_side_effects",
     "oneway",
+    "concurrent",
     "deadline",
     "priority",
     "max_message",

@@ -9,7 +9,7 @@ use std::{
 
 use blixard_rpc::{
     Peer,
-    link::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode},
+    link::{Broken, CloseCode, Link, Pulse, RecvHalf, Route, SendHalf, StreamCode, Windows},
 };
 use bytes::Bytes;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
@@ -55,8 +55,6 @@ impl Link for Pipes {
         std::future::pending().await
     }
 
-    fn make_room(&self, _: usize) {}
-
     fn close(&self, _: CloseCode, _: &str) {}
 
     async fn closed(&self) -> Broken {
@@ -66,11 +64,13 @@ impl Link for Pipes {
     fn peer(&self) -> Peer {
         Peer::Memory
     }
-
-    fn packets(&self) -> Packets {
-        Packets::default()
-    }
 }
+
+impl Windows for Pipes {}
+
+impl Pulse for Pipes {}
+
+impl Route for Pipes {}
 
 fn gone() -> Broken {
     Broken::Lost("the other end was dropped".to_owned())

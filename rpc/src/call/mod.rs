@@ -31,7 +31,10 @@ pub(crate) use self::{
     failure::{Contained, catch, contain, contained},
     identity::Peer,
     in_flight::{BodyGuard, Expiry, Observer, Original, SharedBody, Side, lend, with_observer},
-    memory::{Allowance, CallMemory, Charge, Decoding, Intake, Total, Usage},
+    memory::{
+        Allowance, CallMemory, Charge, Decoding, Intake, LARGE_RESPONSE_BYTES, MethodSlot, Room,
+        Total, Usage,
+    },
     payload::{
         Coding, Compressed, Compression, Encoded, Streaming, blamed, check_metadata, check_size,
         encode, encoding,

@@ -5,12 +5,15 @@ use std::{pin::pin, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    call::{Expiry, Request, Response, Side, oneway::Delivery},
+    call::{
+        Expiry, Request, Response, Side,
+        oneway::{Carrier, Delivery},
+    },
     message::{Result, Status},
     platform::Handle,
 };
 
-/// Runs `call` until its request is queued, and then in a task.
+/// Runs `call` until its request is queued, and then on a [`Carrier`].
 ///
 /// # Errors
 /// Returns the status of a call that has failed before it was queued.
@@ -30,14 +33,14 @@ where
         while body.next().await.transpose()?.is_some() {}
         Ok(())
     });
-    let (runtime, backlog) = tokio::select! {
+    let (carrier, backlog) = tokio::select! {
         biased;
         result = &mut call => return result.and_then(|()| delivery.check_order()),
-        runtime = delivery.until_queued() => (runtime, None),
-        backlog = delivery.enter_backlog(message_bytes) => (Handle::current(), Some(backlog?)),
+        carrier = delivery.until_queued() => (carrier, None),
+        backlog = delivery.enter_backlog(message_bytes) => (Carrier::new(Handle::current()), Some(backlog?)),
     };
     let carried = Carried(Some(Arc::clone(delivery)));
-    runtime.spawn(async move {
+    carrier.carry(Box::pin(async move {
         let result = async {
             // The timer belongs to the runtime of the task. The caller may have none.
             let mut expiry = Expiry::new(method.clone(), Side::Client, deadline, None)?;
@@ -52,11 +55,11 @@ where
         }
         .await;
         carried.end(method.path(), result);
-    });
+    }));
     Ok(())
 }
 
-/// A call in its task. It fails if the task is dropped, because the runtime ends.
+/// A call on its carrier. It fails if it is dropped, because the runtime ends.
 struct Carried(Option<Arc<Delivery>>);
 
 impl Carried {

@@ -189,6 +189,7 @@ impl<C: Dispatch> Client<C> {
         let delivery = Delivery::new(
             self.deliveries(),
             is_ordered.then(|| (method.service().name, priority)),
+            0,
         );
         let queued = async {
             let (mut call, mut request) = (self.begin(method)?, Some(request));

@@ -107,6 +107,7 @@ const fn method(
         idempotent: false,
         no_side_effects: false,
         oneway: false,
+        concurrent: false,
         deadline: None,
         priority: Priority::Normal,
         max_message_bytes: None,
@@ -213,6 +214,14 @@ impl MethodDescriptor {
     #[must_use]
     pub const fn with_idempotent(mut self) -> Self {
         self.idempotent = true;
+        self
+    }
+
+    /// Sets the value of `#[rpc(concurrent)]`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_concurrent(mut self) -> Self {
+        self.concurrent = true;
         self
     }
 

@@ -253,6 +253,8 @@ pub struct MethodDescriptor {
     pub no_side_effects: bool,
     /// Whether the method has no response, as set by `#[rpc(oneway)]`.
     pub oneway: bool,
+    /// Whether the handlers of a one-way method may overlap, as set by `#[rpc(oneway, concurrent)]`.
+    pub concurrent: bool,
     /// Deadline of calls without a deadline of their own.
     pub deadline: Option<Duration>,
     /// Priority of calls without a priority of their own.

@@ -131,16 +131,12 @@ impl<D: Dispatch> Dispatch for Limited<D> {
         let place = if request.is_hook() {
             None
         } else {
-            let place = pin!(self.limit.acquire(
-                &request.method,
-                deadline,
-                &request.attempt.reroute
-            ));
-            let slot = request.state.slot();
-            Some(match slot {
-                Some(slot) => slot.in_order(place).await?,
-                None => place.await?,
-            })
+            let reroute = &request.attempt.reroute;
+            Some(
+                self.limit
+                    .acquire(&request.method, deadline, reroute)
+                    .await?,
+            )
         };
         with_observer(Running(place), deadline, || self.inner.dispatch(request)).await
     }

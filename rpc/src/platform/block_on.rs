@@ -56,10 +56,6 @@ pub(crate) fn shared_runtime() -> &'static Handle {
     })
 }
 
-pub(crate) fn has_shared_runtime() -> bool {
-    SHARED.get().is_some()
-}
-
 /// Returns whether the tasks of the current runtime go on while this thread blocks outside of a task.
 #[allow(
     clippy::disallowed_methods,

@@ -43,7 +43,7 @@ use native as current;
 
 pub use backoff::Backoff;
 pub use block_on::block_on;
-pub(crate) use block_on::{has_shared_runtime, has_worker_threads, shared_runtime};
+pub(crate) use block_on::{has_worker_threads, shared_runtime};
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub use current::Signals;
 #[cfg(not(feature = "testing"))]

@@ -1,27 +1,40 @@
 //! [`execute`]: runs an admitted call in the `Dispatch` of a server, for every transport. A panic ends the call and nothing else.
 
 use std::{
+    mem,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     task::{Context, Poll, Waker, ready},
 };
 
+use bytes::Bytes;
 use pin_project_lite::pin_project;
 
 use crate::{
-    call::{BoxFuture, CallMemory, Request, Response, contain},
+    call::{
+        Amount, Body, BodyStream, BoxFuture, CallMemory, LARGE_RESPONSE_BYTES, MethodSlot, Part,
+        Request, Response, Room, contain,
+    },
     message::{Result, SizeLimits, Status},
 };
 
 /// Passes a request to `dispatch`, which may panic before it returns a future. The call holds `memory` until its handler has ended, and
-/// its stream of responses too.
+/// its stream of responses too. The handler waits while the caller has too many responses queued.
 #[inline]
 pub(crate) fn execute<F: Future<Output = Result<Response>>>(
     request: Request,
     memory: Option<CallMemory>,
     dispatch: impl FnOnce(Request) -> F,
 ) -> Execution<F> {
+    let descriptor = request.method.descriptor();
+    let is_stream = descriptor.is_some_and(|it| it.shape.server_streams());
+    let method = MethodSlot::new(request.method.path(), is_stream);
     Execution {
+        room: memory
+            .as_ref()
+            .filter(|_| !request.is_oneway())
+            .and_then(|it| it.room_for_response(method)),
+        method,
         sizes: request.sizes,
         call: catch_unwind(AssertUnwindSafe(|| dispatch(request))).ok(),
         memory,
@@ -35,6 +48,8 @@ pin_project! {
         #[pin]
         call: Option<F>,
         memory: Option<CallMemory>,
+        room: Option<Box<Room>>,
+        method: MethodSlot,
         sizes: SizeLimits,
     }
 
@@ -53,8 +68,10 @@ impl Execution {
     ) -> Self {
         Self {
             sizes: self.sizes,
+            method: self.method,
             call: Some(Box::pin(wrap(self))),
             memory: None,
+            room: None,
         }
     }
 
@@ -73,22 +90,96 @@ impl<F: Future<Output = Result<Response>>> Future for Execution<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
+        if let Some(room) = this.room {
+            ready!(room.poll(cx));
+        }
         let call = this.call.as_mut().as_pin_mut();
         let polled = call.and_then(|call| catch_unwind(AssertUnwindSafe(|| call.poll(cx))).ok());
         let mut result = match polled {
-            Some(polled) => ready!(polled),
+            Some(Poll::Ready(result)) => result,
+            Some(Poll::Pending) => {
+                if let Some(room) = this.room {
+                    room.on_wait(cx);
+                }
+                return Poll::Pending;
+            }
             None => Err(panicked()),
         };
         // The destructors of the call may panic as well.
         contain(|| this.call.set(None));
-        let memory = this.memory.take();
+        let (memory, room) = (this.memory.take(), this.room.take());
         if let Ok(response) = &mut result {
             check_response(response, *this.sizes)?;
-            if response.body.is_stream() {
-                response.body.hold(memory);
+            let body = &mut response.body;
+            let is_small = body
+                .as_one()
+                .is_some_and(|it| it.len() <= LARGE_RESPONSE_BYTES);
+            if (!is_small || room.is_some())
+                && let Some(memory) = memory
+            {
+                count_responses(body, memory, *this.method, room);
             }
         }
         Poll::Ready(result)
+    }
+}
+
+/// Charges the large messages of a response until the transport drops them.
+#[inline(never)]
+fn count_responses(
+    body: &mut Body,
+    memory: CallMemory,
+    method: MethodSlot,
+    room: Option<Box<Room>>,
+) {
+    let mut counter = Counter {
+        memory,
+        method,
+        room,
+    };
+    if let Some(message) = body.as_one_mut() {
+        counter.count(Some(message));
+    } else if body.is_stream() {
+        let body_of_handler = mem::replace(body, Body::empty());
+        *body = Body::stream(Counted(body_of_handler, counter));
+    }
+}
+
+struct Counter {
+    memory: CallMemory,
+    method: MethodSlot,
+    /// Kept until the first message exists.
+    room: Option<Box<Room>>,
+}
+
+impl Counter {
+    fn count(&mut self, message: Option<&mut Bytes>) {
+        let room = self.room.take();
+        match message.filter(|it| it.len() > LARGE_RESPONSE_BYTES) {
+            Some(message) => {
+                *message = self
+                    .memory
+                    .allowance()
+                    .queue(self.method, mem::take(message))
+            }
+            None => room.iter().for_each(|room| room.on_small_response()),
+        }
+    }
+}
+
+/// A stream of responses. It is dropped before the memory of its call.
+struct Counted(Body, Counter);
+
+impl BodyStream for Counted {
+    fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, amount: Amount) -> Poll<Result<Part>> {
+        let Self(body, counter) = self.get_mut();
+        let mut polled = body.poll_part(cx, amount);
+        match (&mut polled, &mut counter.room) {
+            (Poll::Ready(Ok(Part::Messages(batch))), _) => counter.count(batch.as_one_mut()),
+            (Poll::Pending, Some(room)) => room.on_wait(cx),
+            _ => {}
+        }
+        polled
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc};
 
-use crate::call::oneway::{Deliveries, Delivery, SequenceSlot, SlotGuard};
+use crate::call::oneway::{Deliveries, Delivery, SequenceSlot};
 use crate::{
     call::{Body, Request, Response, connection::Destination},
     message::{Result, Status},
@@ -20,8 +20,6 @@ pub(crate) async fn forward<F: Future<Output = Result<Response>>>(
     call: impl FnOnce(Request) -> F,
 ) -> Result<Response> {
     request.state.rare_mut().oneway.slot = None;
-    let turn = SlotGuard(slot);
-    let due = turn.0.due().await;
     // All callers share the queue of the upstream. A message that is still arriving would hold up the others.
     if request.body.is_stream() {
         let messages = (
@@ -41,7 +39,7 @@ pub(crate) async fn forward<F: Future<Output = Result<Response>>>(
         .method
         .descriptor()
         .map_or("", |method| method.service().name);
-    let delivery = Delivery::new(&handle, Some((service, request.priority)));
+    let delivery = Delivery::new(&handle, Some((service, request.priority)), slot.origin());
     request.state.attach(&delivery);
 
     let mut call = pin!(call(request));
@@ -50,13 +48,10 @@ pub(crate) async fn forward<F: Future<Output = Result<Response>>>(
         answer = &mut call => Some(answer),
         _ = delivery.until_queued() => None,
     };
-    let begun = turn.0.begin();
-    drop(turn);
+    slot.release();
     let response = match answer {
         Some(answer) => answer?,
         None => call.await?,
     };
-    due.and(begun)
-        .and_then(|()| delivery.check_order())
-        .map(|()| response)
+    delivery.check_order().map(|()| response)
 }

@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use super::oneway::forward;
 use crate::{
-    call::{
-        CallState, Dispatch, Request, Response, connection::ChannelState, oneway::SequenceSlot,
-    },
+    call::{CallState, Dispatch, Request, Response},
     message::{
         Result,
         agreement::{Claimed, Verdicts},
@@ -24,15 +22,6 @@ use crate::{
 #[inline]
 pub(super) fn enter(state: &CallState) -> Result<()> {
     state.check_caller()
-}
-
-/// Waits for the turn of a one-way call. That precedes the reading of its message, so that a sequence that stands still holds no large messages.
-pub(super) async fn due(slot: Option<&SequenceSlot>) -> Result<()> {
-    match slot {
-        // Boxed, because each call of a service has the size of its largest method.
-        Some(slot) => Box::pin(slot.due()).await,
-        None => Ok(()),
-    }
 }
 
 /// A service that is not generated from a trait, such as a relay or a service of tonic. Its dispatch counts as its handler.
@@ -61,31 +50,19 @@ impl<D: Dispatch> Foreign<D> {
         }
         self.inner.dispatch(request).await
     }
-
-    async fn begin_in_order(&self, request: Request, slot: Arc<SequenceSlot>) -> Result<Response> {
-        let terminal = self.inner.terminal();
-        if let Some(upstream) = terminal.destination() {
-            return forward(request, slot, upstream, |request| self.begin(request)).await;
-        }
-        // A router in this process leads to a generated handler, which takes the turn itself.
-        if terminal.channel_state() == ChannelState::Unknown
-            && terminal.resolve(request.method.path()).is_some()
-        {
-            return self.begin(request).await;
-        }
-        let order = slot.due().await;
-        order.and(
-            SequenceSlot::pass_after_start(Some(slot), std::pin::pin!(self.begin(request))).await,
-        )
-    }
 }
 
 impl<D: Dispatch> Dispatch for Foreign<D> {
     async fn dispatch(&self, request: Request) -> Result<Response> {
-        match request.state.slot() {
-            Some(slot) => Box::pin(self.begin_in_order(request, slot)).await,
-            None => self.begin(request).await,
+        if let Some(slot) = request.state.slot()
+            && let Some(upstream) = self.inner.terminal().destination()
+        {
+            return Box::pin(forward(request, slot, upstream, |request| {
+                self.begin(request)
+            }))
+            .await;
         }
+        self.begin(request).await
     }
 
     fn inner_dispatch(&self) -> Option<&impl Dispatch> {

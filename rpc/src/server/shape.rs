@@ -3,6 +3,7 @@
 //! response stream.
 
 use std::{
+    future::poll_fn,
     marker::PhantomData,
     mem,
     pin::{Pin, pin},
@@ -11,16 +12,12 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{
-    precheck::{due, enter},
-    requests::yielding,
-    subscription::Subscription,
-};
+use super::{precheck::enter, requests::yielding, subscription::Subscription};
 use crate::{
     call::{
         Amount, Body, BodyStream, BoxFuture, CallError, CallState, Charge, Coding, Contained,
         Context, Decoding, Encoded, Expiry, Extensions, Method, Part, Request, Response, Side,
-        Streaming, blamed, catch, check_metadata, contained, oneway::SequenceSlot,
+        Streaming, blamed, catch, check_metadata, contained,
     },
     encoding::Recipient,
     message::{
@@ -208,16 +205,24 @@ impl Call {
         Fut: Future<Output = ()> + Send,
     {
         async move {
-            let slot = self.state().slot();
-            let order = due(slot.as_deref()).await;
             let request = self.read_one().await?;
             // The call may have waited for its turn, and its caller has left.
             self.expiry()?;
             enter(self.state())?;
-            let order = order.and(slot.as_ref().map_or(Ok(()), |slot| slot.begin()));
-            SequenceSlot::pass_after_start(slot, pin!(handler(request))).await;
+            let mut slot = self
+                .method
+                .concurrent
+                .then(|| self.state().slot())
+                .flatten();
+            let mut handler = pin!(handler(request));
+            poll_fn(|cx| {
+                let polled = handler.as_mut().poll(cx);
+                slot.take().inspect(|slot| slot.release());
+                polled
+            })
+            .await;
             // The empty message is the encoding of `google.protobuf.Empty`. Only gRPC sends it.
-            order.and_then(|()| self.finish(Bytes::new()))
+            self.finish(Bytes::new())
         }
     }
 
@@ -347,6 +352,10 @@ impl Call {
             .state()
             .rare()
             .and_then(|rare| rare.streams.subscribed.as_ref());
+        let holds_head = self
+            .state()
+            .rare()
+            .is_some_and(|rare| rare.streams.holds_head);
         let body = Body::stream(Responses {
             subscription: shutdown.map(|shutdown| Subscription::new(shutdown, subscribed)),
             stream: contained(Encoded::new(
@@ -360,7 +369,7 @@ impl Call {
             // The deadline may have passed while the handler ran. The stream then begins with that error.
             expiry: self.expiry(),
             context: mem::take(&mut self.context),
-            wakes_worker: has_workers(),
+            wakes_worker: !holds_head && has_workers(),
 
             _decoding: mem::take(&mut self.decoding),
         });

@@ -19,7 +19,7 @@ use crate::{
         Request, Response, SharedBody, Terminal, check_metadata,
         connection::{ChannelState, Destination, NetworkPath},
         lend,
-        oneway::{Delivery, Sequencer},
+        oneway::{Line, Sequencer},
     },
     message::{Codec, MethodDescriptor, Priority, Result, ServiceDescriptor, Status},
     server::{
@@ -271,11 +271,13 @@ impl<D: Dispatch> Memory<D> {
             self.way.receive(&mut request);
             request.sizes = self.inner.terminal().size_limits();
             let sequencer = &self.way.sequencers[usize::from(request.priority.number())];
-            let guard = sequencer.get_or_init(Sequencer::default).join();
-            Delivery::on_sent(request.state.delivery())();
+            let (method, delivery) = (request.method.clone(), request.state.delivery());
+            let line = Line::new(method.path(), delivery.as_ref().map_or(0, |it| it.origin));
+            let guard = sequencer.get_or_init(Sequencer::default).join(line);
+            delivery.inspect(|delivery| delivery.sent());
             request.state.rare_mut().oneway.slot = Some(Arc::clone(&guard.0));
             let call = self.revocably(request, |request| self.inner.dispatch_boxed(request));
-            guard.0.in_order(pin!(call)).await
+            guard.run(method.path(), pin!(call)).await
         };
         self.way.oneway.call(request, call).await
     }

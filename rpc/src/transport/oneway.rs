@@ -1,44 +1,36 @@
 //! The duties of a transport towards one-way calls: it sends each call [in its turn](in_turn), and limits their number with [`Permits`].
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Arc;
 
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::yield_now,
-};
+use bytes::Bytes;
+use tokio::{sync::Semaphore, task::yield_now};
 
 use crate::{
     call::{
         Request, Response,
         connection::Destination,
-        oneway::{STALLED_AFTER, Turn},
+        oneway::{Carrier, Turn},
     },
-    message::{Result, Status},
-    platform::{Handle, timeout},
+    message::Result,
+    platform::Handle,
 };
 
-/// The one-way calls in flight on a gRPC connection or in memory.
+/// The one-way calls in flight on a gRPC connection or in memory. A caller waits while there are too many.
 pub(crate) struct Permits {
-    permits: Arc<Semaphore>,
-    /// Whether the last call has found no permit.
-    is_stalled: AtomicBool,
+    permits: Semaphore,
     connection: Destination,
 }
 
 impl Permits {
     pub(crate) fn new(connection: Destination) -> Arc<Self> {
         Arc::new(Self {
-            permits: Arc::new(Semaphore::new(MAX_ONEWAY_IN_FLIGHT)),
-            is_stalled: AtomicBool::new(false),
+            permits: Semaphore::new(MAX_ONEWAY_IN_FLIGHT),
             connection,
         })
     }
 
     /// Makes a one-way call. It counts as queued as soon as it has a permit. `call` must report when it has
-    /// [sent](crate::call::oneway::Delivery::on_sent) the request.
+    /// [sent](crate::call::oneway::Delivery::sent) the request.
     pub(crate) async fn call<F: Future<Output = Result<Response>>>(
         &self,
         request: Request,
@@ -52,11 +44,14 @@ impl Permits {
         let _permit = if turn.as_ref().is_some_and(Turn::is_repeated) {
             None
         } else {
-            Some(self.permit(request.method.path()).await?)
+            let bytes = request.body.as_one().map_or(0, Bytes::len);
+            let count = bytes.div_ceil(PERMIT_BYTES).clamp(1, MAX_ONEWAY_IN_FLIGHT);
+            self.permits.acquire_many(count as u32).await.ok()
         };
         if let Ok(runtime) = Handle::try_current() {
             if let Some(delivery) = request.state.delivery() {
-                delivery.queued(runtime);
+                // A handler in memory runs in this future, and so needs a task of its own.
+                delivery.queued(Carrier::new(runtime));
             }
             // The caller leaves the call to a task before a handler in memory begins.
             yield_now().await;
@@ -65,26 +60,6 @@ impl Permits {
             Some(turn) => in_turn(turn, request, call).await,
             None => call(request).await,
         }
-    }
-
-    /// Returns a permit. A burst waits for the server, but a stalled server delays callers only once.
-    async fn permit(&self, path: &str) -> Result<OwnedSemaphorePermit> {
-        let mut permit = Arc::clone(&self.permits).try_acquire_owned().ok();
-        if permit.is_none()
-            && !self.is_stalled.load(Ordering::Relaxed)
-            && Handle::try_current().is_ok()
-        {
-            let freed = timeout(STALLED_AFTER, Arc::clone(&self.permits).acquire_owned());
-            permit = freed.await.ok().and_then(Result::ok);
-        }
-        self.is_stalled.store(permit.is_none(), Ordering::Relaxed);
-        permit.ok_or_else(|| {
-            Status::resource_exhausted(format!(
-                "{path}: {MAX_ONEWAY_IN_FLIGHT} one-way calls are in flight already: wait for them \
-                 with `flush`"
-            ))
-            .with_not_accepted()
-        })
     }
 }
 
@@ -104,3 +79,6 @@ pub(super) async fn in_turn<F: Future<Output = Result<Response>>>(
 
 /// Maximum number of one-way calls in flight.
 pub(crate) const MAX_ONEWAY_IN_FLIGHT: usize = 1024;
+
+/// A larger call counts as several, so that the calls in flight have at most 256 MiB.
+const PERMIT_BYTES: usize = 256 * 1024;

@@ -17,7 +17,7 @@ use blixard_fuzz::grpc::{FuzzService, router};
 use blixard_rpc::{
     Peer,
     link::{
-        self, Broken, CloseCode, Link, Packets, Peaks, RecvHalf, SendHalf, Services, StreamCode,
+        self, Broken, CloseCode, Link, Pulse, Route, Windows, Peaks, RecvHalf, SendHalf, Services, StreamCode,
     },
     transport::iroh::Limits,
     wire::WireError,
@@ -84,8 +84,6 @@ impl Link for Client {
         pending().await
     }
 
-    fn make_room(&self, _: usize) {}
-
     fn close(&self, _: CloseCode, _: &str) {}
 
     async fn closed(&self) -> Broken {
@@ -95,11 +93,13 @@ impl Link for Client {
     fn peer(&self) -> Peer {
         Peer::Unknown
     }
-
-    fn packets(&self) -> Packets {
-        Packets::default()
-    }
 }
+
+impl Windows for Client {}
+
+impl Pulse for Client {}
+
+impl Route for Client {}
 
 /// Receives a chunk in every second poll, so that handlers run before the stream ends.
 struct Input {

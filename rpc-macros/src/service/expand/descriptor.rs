@@ -142,6 +142,10 @@ fn with_settings(settings: &MethodSettings) -> TokenStream {
     } else {
         settings.idempotent.then(|| quote!(.with_idempotent()))
     };
+    let concurrent = settings
+        .concurrent
+        .as_ref()
+        .map(|_| quote!(.with_concurrent()));
     let deadline = settings.deadline.map(|deadline| {
         let duration = if deadline.subsec_nanos() == 0 {
             let seconds = Literal::u64_unsuffixed(deadline.as_secs());
@@ -161,5 +165,5 @@ fn with_settings(settings: &MethodSettings) -> TokenStream {
         let bytes = Literal::usize_unsuffixed(bytes);
         quote!(.with_max_message_bytes(#bytes))
     });
-    quote!(#idempotent #deadline #priority #max_message)
+    quote!(#idempotent #concurrent #deadline #priority #max_message)
 }

@@ -34,6 +34,14 @@ impl Charge {
         Self::new(&self.allowance, self.is_critical)
     }
 
+    pub(super) const fn allowance(&self) -> &Arc<Allowance> {
+        &self.allowance
+    }
+
+    pub(super) const fn is_critical(&self) -> bool {
+        self.is_critical
+    }
+
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }

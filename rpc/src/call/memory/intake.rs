@@ -3,11 +3,17 @@
 use std::{
     mem,
     sync::{Arc, Mutex},
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
 
-use super::charge::Charge;
+use super::{
+    assembly::{ASSEMBLED_BYTES, Place},
+    charge::Charge,
+    outflow::{MethodSlot, Room},
+    total::Allowance,
+};
 use crate::{
     message::{MethodDescriptor, Result, Status, limits::BATCH_BYTES},
     platform::lock,
@@ -56,8 +62,22 @@ impl CallMemory {
         Intake::new(self.charge.sibling(), messages)
     }
 
+    pub(crate) const fn allowance(&self) -> &Arc<Allowance> {
+        self.charge.allowance()
+    }
+
+    /// Returns what the handler must wait for. A critical call never waits.
+    #[inline]
+    pub(crate) fn room_for_response(&self, method: MethodSlot) -> Option<Box<Room>> {
+        if self.charge.is_critical() {
+            return None;
+        }
+        self.allowance().room_for_response(method)
+    }
+
     /// Lets a request that its handler may still use count until the call ends.
     pub(crate) fn keep(&mut self, intake: &mut Intake) {
+        intake.place = (!self.charge.is_critical()).then(Place::default);
         if intake.messages != Messages::Stream {
             intake.kept = Some(Arc::clone(self.kept.get_or_insert_default()));
         }
@@ -74,6 +94,8 @@ pub(crate) struct Intake {
     /// The charge of the largest message that was forwarded. The message shares it.
     largest: Option<Arc<Charge>>,
     kept: Option<Kept>,
+    /// The place of the message that is arriving. `None` while the reader must not wait.
+    place: Option<Place>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,12 +118,30 @@ impl Intake {
             messages,
             largest: None,
             kept: None,
+            place: None,
         }
     }
 
     /// Returns the meter for the responses of a peer that also calls this server.
-    pub(crate) const fn of_responses(charge: Charge) -> Self {
-        Self::new(charge, Messages::Stream)
+    pub(crate) fn of_responses(charge: Charge) -> Self {
+        let mut this = Self::new(charge, Messages::Stream);
+        this.place = Some(Place::None);
+        this
+    }
+
+    pub(crate) const fn is_critical(&self) -> bool {
+        self.charge.is_critical()
+    }
+
+    /// Completes when more of a message of `total_bytes` may be read from the transport.
+    #[inline]
+    pub(crate) fn poll_place(&mut self, cx: &mut Context<'_>, total_bytes: usize) -> Poll<()> {
+        match &mut self.place {
+            Some(place) if total_bytes > ASSEMBLED_BYTES => {
+                place.poll(cx, self.charge.allowance().assembly(), total_bytes)
+            }
+            _ => Poll::Ready(()),
+        }
     }
 
     /// Sets the memory of the message that is arriving. Call this method before the memory is allocated.
@@ -120,6 +160,9 @@ impl Intake {
     /// Returns `RESOURCE_EXHAUSTED` if the caller has no room.
     #[inline]
     pub(crate) fn deliver(&mut self, message: Bytes) -> Result<Bytes> {
+        if let Some(place) = &mut self.place {
+            *place = Place::None;
+        }
         if self.messages == Messages::Unknown && message.len() > BATCH_BYTES {
             return self.forward(message);
         }

@@ -1,4 +1,4 @@
-//! The memory that callers make a server hold for their requests, and its one total.
+//! The memory that callers make a server hold for their requests and responses, and its one total.
 //!
 //! | memory | counted by | until |
 //! |---|---|---|
@@ -6,12 +6,16 @@
 //! | a message that arrives in parts, is inflated, or is converted from JSON | [`Intake`] | the call ends, or its handler asks for the next one |
 //! | the decoded value, as far as it exceeds its message | [`Decoding`] | the same |
 //! | data that waits in the transport for its handler | a [`Charge`] of the transport | the handler reads it |
+//! | a large response | `outflow` | the transport has sent it |
 //!
-//! A charge never waits. It succeeds or ends its call, so partly received messages cannot block each other.
+//! The charge of a request never waits. It succeeds or ends its call, so partly received messages cannot block each other. A caller is
+//! slowed before that: `assembly` delays the reading of large requests, and `outflow` the handlers of large responses.
 
+mod assembly;
 mod charge;
 mod decoding;
 mod intake;
+mod outflow;
 mod total;
 
 pub(crate) use charge::Charge;
@@ -19,5 +23,5 @@ pub(crate) use decoding::Decoding;
 #[cfg(feature = "grpc")]
 pub(crate) use intake::guarded_bytes;
 pub(crate) use intake::{CallMemory, Intake};
-
+pub(crate) use outflow::{LARGE_RESPONSE_BYTES, MethodSlot, Room};
 pub(crate) use total::{Allowance, Total, Usage};

@@ -1,10 +1,14 @@
-//! [`Total`]: the memory for the requests of a server, and the [`Allowance`] through which each connection uses it.
+//! [`Total`]: the memory for the requests and responses of a server, and the [`Allowance`] through which each connection uses it.
 
 use std::sync::{
-    Arc, Mutex,
+    Arc, Mutex, OnceLock,
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
+use super::{
+    assembly::Assembly,
+    outflow::{Outflow, Share},
+};
 use crate::{
     call::identity::Standing,
     message::{MAX_MESSAGE_BYTES, Status},
@@ -17,7 +21,9 @@ pub(crate) struct Total {
     limit_bytes: AtomicUsize,
     /// The setting that has chosen the limit. `None` for the default.
     setting: Mutex<Option<&'static str>>,
+    /// The use by requests.
     usage: Usage,
+    pub(super) outflow: Outflow,
 }
 
 /// Bytes in use, by a server or by one caller.
@@ -60,10 +66,20 @@ impl Total {
     /// Returns the use and the limit.
     pub(crate) fn gauge(&self) -> (usize, usize) {
         let used = self.usage.ordinary.load(Relaxed) + self.usage.critical.load(Relaxed);
-        (used, self.limit_bytes())
+        (used + self.outflow.bytes(), self.limit_bytes())
     }
 
-    fn limit_bytes(&self) -> usize {
+    /// Returns the bytes of the responses that wait to be sent.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.outflow.bytes()
+    }
+
+    /// Returns the part of the limit that responses can take from requests.
+    fn response_bytes(&self) -> usize {
+        self.limit_bytes() / 3 * 2
+    }
+
+    pub(crate) fn limit_bytes(&self) -> usize {
         self.limit_bytes.load(Relaxed)
     }
 
@@ -78,6 +94,7 @@ impl Default for Total {
             limit_bytes: AtomicUsize::new(Self::DEFAULT_BYTES),
             setting: Mutex::new(None),
             usage: Usage::default(),
+            outflow: Outflow::default(),
         }
     }
 }
@@ -95,6 +112,10 @@ pub(crate) struct Allowance {
     /// Rounds `used_bytes` down to a whole step.
     step_mask: usize,
     used_bytes: AtomicUsize,
+    /// The limit of the transport for the queued responses of the server.
+    max_unread_bytes: usize,
+    pub(super) shares: [Share; 2],
+    assembly: OnceLock<Arc<Assembly>>,
 }
 
 /// Decides how the memory that a caller uses already counts against a further charge.
@@ -117,7 +138,7 @@ pub(super) enum Kind {
 impl Allowance {
     /// Creates the allowance of a connection, or of a single request of another HTTP server. The number of such requests has no limit, so
     /// each of their bytes counts.
-    pub(crate) const fn new(
+    pub(crate) fn new(
         total: Arc<Total>,
         caller: Arc<Usage>,
         standing: Option<Standing>,
@@ -129,7 +150,50 @@ impl Allowance {
             standing,
             step_mask: if is_connection { !(STEP_BYTES - 1) } else { !0 },
             used_bytes: AtomicUsize::new(0),
+            max_unread_bytes: usize::MAX,
+            shares: Default::default(),
+            assembly: OnceLock::new(),
         }
+    }
+
+    /// Lowers the limit for the queued responses of the server, as this connection sees it.
+    pub(crate) fn max_unread_bytes(self, max_unread_bytes: usize) -> Self {
+        Self {
+            max_unread_bytes,
+            ..self
+        }
+    }
+
+    pub(crate) fn total(&self) -> &Total {
+        &self.total
+    }
+
+    pub(super) fn assembly(&self) -> &Arc<Assembly> {
+        self.assembly
+            .get_or_init(|| Assembly::new(self.total.limit_bytes()))
+    }
+
+    /// Returns up to which size the queued responses of the server leave room for this caller.
+    pub(super) fn max_queued_bytes(&self) -> usize {
+        let limit = self.max_unread_bytes.min(self.total.response_bytes());
+        Standing::ceiling(
+            self.standing,
+            limit,
+            Standing::reserve(limit, MIN_RESERVE_BYTES),
+        )
+    }
+
+    /// Returns the part of the total that neither requests nor responses use.
+    pub(super) fn free_bytes(&self) -> usize {
+        self.ceiling().saturating_sub(self.total.gauge().0)
+    }
+
+    fn ceiling(&self) -> usize {
+        Standing::ceiling(
+            self.standing,
+            self.total.limit_bytes(),
+            self.total.reserve_bytes(),
+        )
     }
 
     /// Takes `bytes`, and returns whether there was room.
@@ -193,7 +257,9 @@ impl Allowance {
     #[inline(never)]
     fn take_steps(&self, bytes: usize, demand: Demand) -> bool {
         let total = &self.total;
-        let limit = Standing::ceiling(self.standing, total.limit_bytes(), total.reserve_bytes());
+        // Responses that exceed their part must not get all requests refused.
+        let responses = total.outflow.bytes().min(total.response_bytes());
+        let limit = self.ceiling().saturating_sub(responses);
         let counters = (&total.usage.ordinary, &self.caller.ordinary);
         take_share(
             counters,

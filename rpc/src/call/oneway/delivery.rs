@@ -4,17 +4,18 @@
 //! [`Destination`].
 
 use std::{
-    future::pending,
+    future::{pending, poll_fn},
+    mem,
     sync::{Arc, Mutex, OnceLock, atomic::Ordering},
-    task::Waker,
+    task::{Poll, Waker},
 };
 
 use smallvec::SmallVec;
-use tokio::sync::Notify;
 
 use super::{
     account::{Account, QueueKey},
     backlog::Backlog,
+    carrier::Carrier,
     exit::Watched,
     flush::Deliveries,
     position::{Position, Turn},
@@ -46,9 +47,10 @@ pub(crate) struct Delivery {
     /// All destinations of the call, and its number in each.
     entries: Mutex<SmallVec<(Destination, u64), 3>>,
     handles: Mutex<SmallVec<Arc<Deliveries>, 2>>,
-    /// Runtime that completes the call. Set when the request is queued.
-    runtime: Mutex<Option<Handle>>,
-    on_queued: Notify,
+    /// Set when the request is queued, with the waker of the caller that waits for this.
+    carrier: Mutex<(Option<Carrier>, Option<Waker>)>,
+    /// Names the caller of a relay.
+    pub(crate) origin: u64,
     failure: OnceLock<Status>,
     /// `None` if the call has no order to keep.
     queue: Option<QueueKey>,
@@ -60,7 +62,7 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     /// Begins a call through a handle. It keeps its order among the calls with the same `queue`.
-    pub(crate) fn new(handle: &Arc<Deliveries>, queue: Option<QueueKey>) -> Arc<Self> {
+    pub(crate) fn new(handle: &Arc<Deliveries>, queue: Option<QueueKey>, origin: u64) -> Arc<Self> {
         let destination = handle.destination();
         // A server has no handle of its connected peers that it could close, and learns of their departure through events.
         let is_connected_peer = destination.with_parents().all(Destination::is_one_of_many);
@@ -68,8 +70,8 @@ impl Delivery {
             destination: destination.clone(),
             entries: Mutex::default(),
             handles: Mutex::default(),
-            runtime: Mutex::default(),
-            on_queued: Notify::new(),
+            carrier: Mutex::default(),
+            origin,
             failure: OnceLock::new(),
             // Without a runtime, the caller waits for each call.
             queue: queue.filter(|_| Handle::try_current().is_ok()),
@@ -91,10 +93,10 @@ impl Delivery {
         let _ = self.failure.set(status);
     }
 
-    /// Lets the caller continue, and `runtime` complete the call.
-    pub(crate) fn queued(&self, runtime: Handle) {
-        *lock(&self.runtime) = Some(runtime);
-        self.on_queued.notify_one();
+    /// Lets the caller continue, and `carrier` complete the call.
+    pub(crate) fn queued(&self, carrier: Carrier) {
+        let (_, caller) = mem::replace(&mut *lock(&self.carrier), (Some(carrier), None));
+        caller.into_iter().for_each(Waker::wake);
     }
 
     /// Begins an attempt on a connection. Returns `None` if the call has no order to keep, or has its turn already.
@@ -102,14 +104,9 @@ impl Delivery {
         Arc::clone(self.position()?).turn(connection)
     }
 
-    /// Returns the function with which a transport reports that no later request on its connection can overtake this one.
-    pub(crate) fn on_sent(delivery: Option<Arc<Self>>) -> impl FnOnce() + use<> {
-        let position = delivery.and_then(|delivery| delivery.position.get().cloned());
-        move || {
-            if let Some(position) = position {
-                position.sent();
-            }
-        }
+    /// Records that no later request on the connection can overtake this one.
+    pub(crate) fn sent(&self) {
+        self.position.get().inspect(|position| position.sent());
     }
 
     /// Returns whether the call keeps its order.
@@ -119,16 +116,15 @@ impl Delivery {
 
     /// Forgets an earlier attempt, which may have been queued and then refused at once.
     pub(crate) fn begin_attempt(&self) {
-        *lock(&self.runtime) = None;
+        lock(&self.carrier).0 = None;
     }
 
-    pub(crate) async fn until_queued(&self) -> Handle {
-        loop {
-            if let Some(runtime) = lock(&self.runtime).take() {
-                return runtime;
-            }
-            self.on_queued.notified().await;
-        }
+    pub(crate) fn until_queued(&self) -> impl Future<Output = Carrier> {
+        poll_fn(|cx| {
+            let (carrier, caller) = &mut *lock(&self.carrier);
+            *caller = carrier.is_none().then(|| cx.waker().clone());
+            carrier.take().map_or(Poll::Pending, Poll::Ready)
+        })
     }
 
     /// Checks that a call that was handled has kept its order.

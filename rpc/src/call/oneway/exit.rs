@@ -3,8 +3,8 @@
 //! The end of the runtime drops the calls in flight. A one-way method has no result, so only the exit code can then report the [`Loss`].
 
 use std::{
-    future::pending,
-    mem::DropGuard,
+    env,
+    path::PathBuf,
     sync::{
         Arc, Mutex, Once,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -16,7 +16,7 @@ use std::{
 use crate::{
     call::GRACE,
     message::Status,
-    platform::{self, Handle, lock, text::OneLine},
+    platform::{self, lock, text::OneLine},
 };
 
 /// Failed calls that no flush has reported, and that have the same destinations. Each of these holds a clone.
@@ -68,7 +68,6 @@ impl Watched {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| platform::at_exit(check_at_exit));
         notice_thread();
-        notice_runtime();
         IN_FLIGHT.fetch_add(1, SeqCst);
         Some(Self(()))
     }
@@ -80,18 +79,14 @@ impl Drop for Watched {
     }
 }
 
-/// Notes which threads use this crate outside of tasks. Each test has a named thread, and its calls must not fail the other tests of its
-/// process. The exit code is therefore left alone if such threads have used the crate, and the main thread has not.
+/// Notes which threads use this crate outside of tasks.
 pub(crate) fn notice_thread() {
     if USED_BY_MAIN.load(SeqCst) || tokio::task::try_id().is_some() {
         return;
     }
     match thread::current().name() {
-        Some("main") => {
-            USED_BY_MAIN.store(true, SeqCst);
-            let _ = MAIN_THREAD.try_with(|_| ());
-        }
-        Some(_) => USED_BY_TEST.store(true, SeqCst),
+        Some("main") => USED_BY_MAIN.store(true, SeqCst),
+        Some(_) => USED_BY_NAMED.store(true, SeqCst),
         None => {}
     }
 }
@@ -110,16 +105,24 @@ pub(super) fn block_until(is_done: impl Fn() -> bool) -> bool {
     true
 }
 
-fn is_checked() -> bool {
-    USED_BY_MAIN.load(SeqCst) || !USED_BY_TEST.load(SeqCst)
+/// Returns whether this process runs tests. A test may lose calls on purpose, and must not fail the other tests of its process.
+///
+/// Each test has a named thread, and cargo ends the name of the program with a hash, as in `api-3f1c0a9b5d7e2468`.
+fn runs_tests() -> bool {
+    let has_hash = |program: PathBuf| {
+        let (_, hash) = program.file_stem()?.to_str()?.rsplit_once('-')?;
+        Some(hash.len() == 16 && u64::from_str_radix(hash, 16).is_ok())
+    };
+    USED_BY_NAMED.load(SeqCst)
+        && !USED_BY_MAIN.load(SeqCst)
+        && env::current_exe().ok().and_then(has_hash) == Some(true)
 }
 
 extern "C" fn check_at_exit() {
-    // In async code, the program has called `process::exit`, and has chosen its own code.
-    if !is_checked() || RUNTIME_RUNS.load(SeqCst) && !HAS_LEFT_RUNTIME.load(SeqCst) {
+    if runs_tests() {
         return;
     }
-    // Calls are in flight only on a runtime that never ends, such as that of `Connecting::blocking`. They can still complete.
+    // Calls are in flight after `process::exit`, and on the runtime of `Connecting::blocking`. Other threads can still complete them.
     let reason = if !block_until(|| IN_FLIGHT.load(SeqCst) == 0) {
         "the program has ended before the answer".to_owned()
     } else if OPEN_LOSSES.load(SeqCst) > 0 {
@@ -134,37 +137,8 @@ extern "C" fn check_at_exit() {
     ));
 }
 
-/// Dropped when the main thread ends the process. It was created after the context of tokio, and so is dropped before it.
-struct MainThread;
-
-thread_local! { static MAIN_THREAD: MainThread = const { MainThread }; }
-
-impl Drop for MainThread {
-    fn drop(&mut self) {
-        HAS_LEFT_RUNTIME.store(Handle::try_current().is_err(), SeqCst);
-    }
-}
-
-/// Sets [`RUNTIME_RUNS`] until the current runtime ends. A runtime that is ending drops the new task at once.
-fn notice_runtime() {
-    if !RUNTIME_RUNS.load(SeqCst)
-        && is_checked()
-        && !platform::has_shared_runtime()
-        && let Ok(runtime) = Handle::try_current()
-        && !RUNTIME_RUNS.swap(true, SeqCst)
-    {
-        let runs = DropGuard::new((), |()| RUNTIME_RUNS.store(false, SeqCst));
-        runtime.spawn(async move {
-            let _runs = runs;
-            pending::<()>().await;
-        });
-    }
-}
-
 static USED_BY_MAIN: AtomicBool = AtomicBool::new(false);
-static USED_BY_TEST: AtomicBool = AtomicBool::new(false);
-static HAS_LEFT_RUNTIME: AtomicBool = AtomicBool::new(false);
+static USED_BY_NAMED: AtomicBool = AtomicBool::new(false);
 static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 static OPEN_LOSSES: AtomicUsize = AtomicUsize::new(0);
 static LAST_REASON: Mutex<String> = Mutex::new(String::new());
-static RUNTIME_RUNS: AtomicBool = AtomicBool::new(false);

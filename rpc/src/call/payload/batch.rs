@@ -208,6 +208,14 @@ impl Batch {
         std::iter::from_fn(move || left.next().map(|message| message.len()))
     }
 
+    /// Returns the message of a batch that stores a single one.
+    pub(crate) const fn as_one_mut(&mut self) -> Option<&mut Bytes> {
+        match &mut self.messages {
+            Messages::One(message) => Some(message),
+            _ => None,
+        }
+    }
+
     /// Returns the remaining messages as the payload of a StreamData frame, unless the batch stores a single message or messages with gRPC
     /// prefixes.
     pub(crate) const fn as_many(&self) -> Option<&Bytes> {

@@ -122,7 +122,6 @@ impl Body {
     }
 
     /// Creates a stream that consists of an error.
-    #[cfg(feature = "grpc")]
     pub(crate) fn failed(status: crate::message::Status) -> Self {
         Self::from_fn(move |_, _| Poll::Ready(Err(status.clone())))
     }
@@ -148,6 +147,18 @@ impl Body {
     pub const fn as_one(&self) -> Option<&Bytes> {
         match &self.kind {
             Kind::Single(message) => message.as_ref(),
+            Kind::Stream(_) => None,
+        }
+    }
+
+    /// Returns whether the body is one empty message without trailing metadata.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.as_one().is_some_and(Bytes::is_empty) && self.trailers.is_empty()
+    }
+
+    pub(crate) const fn as_one_mut(&mut self) -> Option<&mut Bytes> {
+        match &mut self.kind {
+            Kind::Single(message) => message.as_mut(),
             Kind::Stream(_) => None,
         }
     }

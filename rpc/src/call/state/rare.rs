@@ -60,6 +60,8 @@ pub(crate) struct Streams {
     pub(crate) subscribed: Option<Subscribed>,
     /// Whether the requests are still sent after the response has ended or was dropped.
     pub(crate) keeps_sending: bool,
+    /// Whether the transport sends the head of the response only after it has asked for the first messages.
+    pub(crate) holds_head: bool,
 }
 
 /// The reason for a request. The framework makes some requests only to learn how they are answered.

@@ -84,6 +84,7 @@ pub(super) struct End {
     /// Whether a frame is lost for ever, so that later data cannot be delivered in order.
     has_gap: bool,
     packets: u64,
+    received_bytes: u64,
     acknowledgements: u64,
     silence: Duration,
     keep_alive: Option<Duration>,
@@ -145,6 +146,11 @@ impl Socket {
     pub(crate) fn received(&self) -> (u64, u64) {
         let end = &self.lock().ends[self.side];
         (end.packets, end.acknowledgements)
+    }
+
+    /// Returns the bytes that have arrived on all streams.
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.lock().ends[self.side].received_bytes
     }
 
     pub(crate) fn set_keep_alive(&self, interval: Duration) {
@@ -368,6 +374,11 @@ impl Socket {
                 state.forget(self.side, id);
             }
             Frame::Stream(id, items) => {
+                for item in &items {
+                    if let Item::Data(data) = item {
+                        end.received_bytes += data.len() as u64;
+                    }
+                }
                 for (unaccepted, announced) in end.unaccepted.iter().zip(&mut end.announced) {
                     if id > *announced && unaccepted.binary_search(&id).is_ok() {
                         *announced = id;

@@ -17,8 +17,6 @@ pub(super) struct Quotas {
     pub(super) shared: SharedLimits,
     connections: Arc<Quota>,
     pub(super) calls: Arc<Quota>,
-    /// Limits the memory of unread responses.
-    pub(super) unread_bytes: Arc<Quota>,
     /// Limits the log messages about refused calls.
     pub(super) refused_calls: LogLimiter,
 }
@@ -31,7 +29,6 @@ impl Quotas {
             shared,
             connections: Quota::new(limits.connections.max, min.connections),
             calls: Quota::new(limits.calls.max, min.calls),
-            unread_bytes: Quota::new(limits.unread_bytes.max, min.unread_bytes),
             refused_calls: LogLimiter::new(),
         })
     }
@@ -46,7 +43,6 @@ pub(super) struct Accounts {
     pub(super) calls: Account,
     pub(super) max_calls: Setting,
     pub(super) critical_calls: Account,
-    pub(super) unread_bytes: Arc<Account>,
     /// Whether the latest connection of the client has found no place.
     pub(super) is_crowded: AtomicBool,
     pub(super) on_crowded: Notify,
@@ -65,7 +61,6 @@ impl Accounts {
             connections: Arc::new(quotas.connections.account(standing)),
             calls: quotas.calls.account(standing),
             critical_calls: quotas.calls.for_critical_calls().account(standing),
-            unread_bytes: Arc::new(quotas.unread_bytes.account(standing)),
             is_crowded: AtomicBool::new(false),
             on_crowded: Notify::new(),
         })

@@ -9,11 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    accounts::Accounts,
-    limits::Setting,
-    quota::{Account, Held},
-};
+use super::{accounts::Accounts, limits::Setting, quota::Account};
 use crate::{
     call::{Allowance, CallMemory, Charge, Peer, Standing},
     message::{MethodDescriptor, Priority, Result, Status},
@@ -142,11 +138,6 @@ impl Caller {
 
     pub(crate) const fn memory(&self) -> &Arc<Allowance> {
         &self.memory
-    }
-
-    /// Returns an empty amount of the memory for unread responses.
-    pub(crate) fn hold_unread(&self) -> Held {
-        Held::new(Arc::clone(&self.accounts.unread_bytes))
     }
 
     /// Returns whether the client has no call in flight on any connection.

@@ -54,7 +54,6 @@ pub(crate) struct Setting {
 pub(crate) struct MinReserves {
     pub(crate) connections: usize,
     pub(crate) calls: usize,
-    pub(crate) unread_bytes: usize,
 }
 
 impl ServerLimits {
@@ -75,7 +74,6 @@ impl ServerLimits {
             min_reserves: MinReserves {
                 connections: 0,
                 calls: 0,
-                unread_bytes: 0,
             },
         }
     };

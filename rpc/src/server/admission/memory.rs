@@ -25,7 +25,7 @@ impl InboundMemory {
         peer: &Peer,
         standing: Option<Standing>,
         is_connection: bool,
-    ) -> Arc<Allowance> {
+    ) -> Allowance {
         let mut callers = lock(&self.callers);
         if callers.len() == callers.capacity() {
             callers.retain(|_, usage| usage.strong_count() > 0);
@@ -34,6 +34,6 @@ impl InboundMemory {
         let usage = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&usage);
         drop(callers);
-        Allowance::new(Arc::clone(&self.total), usage, standing, is_connection).into()
+        Allowance::new(Arc::clone(&self.total), usage, standing, is_connection)
     }
 }

@@ -19,6 +19,5 @@ pub(crate) use self::{
     limits::{MinReserves, ServerLimits, Setting, SharedLimits},
     memory::InboundMemory,
     pending::{PendingConnection, PendingConnections},
-    quota::{Exceeded, Held},
     server::{Admission, Full, Gauge, Open, Refusal},
 };

@@ -12,7 +12,7 @@ use std::sync::{
 
 use crate::call::Standing;
 
-/// A limit that the peers of a server share, for example on its calls or on a part of its memory.
+/// A limit that the peers of a server share, for example on its calls.
 #[derive(Debug)]
 pub(crate) struct Quota {
     limit: usize,
@@ -127,40 +127,6 @@ impl Account {
     }
 }
 
-/// An amount of a quota that can change, and that is returned when this value is dropped.
-#[derive(Debug)]
-pub(crate) struct Held {
-    account: Arc<Account>,
-    amount: usize,
-}
-
-impl Held {
-    pub(crate) const fn new(account: Arc<Account>) -> Self {
-        Self { account, amount: 0 }
-    }
-
-    /// Changes the amount.
-    ///
-    /// # Errors
-    /// Returns the limit if the quota, or the share of the peer, has less left. The amount then remains unchanged.
-    pub(crate) fn set(&mut self, amount: usize) -> Result<(), Exceeded> {
-        match amount.checked_sub(self.amount) {
-            // Must not fail, even if peers with a higher standing have used the quota beyond its limit.
-            Some(0) => {}
-            Some(more) => self.account.take(more)?,
-            None => self.account.give_back(self.amount - amount),
-        }
-        self.amount = amount;
-        Ok(())
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.account.give_back(self.amount);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,32 +166,5 @@ mod tests {
         for standing in [Standing::Guest, Standing::Operator, Standing::Node] {
             assert_eq!(fill(&quota.account(Some(standing))), 1, "{standing:?}");
         }
-    }
-
-    #[test]
-    fn an_unchanged_charge_needs_no_room() {
-        let quota = Quota::new(8, 1);
-        let mut charge = Held::new(Arc::new(quota.account(Some(Standing::Member))));
-        assert_eq!(charge.set(1), Ok(()));
-        let nodes: Vec<_> = (0..5)
-            .map(|_| quota.account(Some(Standing::Node)))
-            .collect();
-        assert!(nodes.iter().map(fill).sum::<usize>() >= 8);
-        assert_eq!((charge.set(2), charge.set(1)), (Err(Exceeded(8)), Ok(())));
-    }
-
-    #[test]
-    fn charges_change_and_are_returned() {
-        let quota = Quota::new(10, 1);
-        let account = Arc::new(quota.account(None));
-        let mut one = Held::new(Arc::clone(&account));
-        let mut two = Held::new(account);
-        assert_eq!(one.set(6), Ok(()));
-        assert_eq!(two.set(5), Err(Exceeded(10)));
-        assert_eq!(two.set(4), Ok(()));
-        assert_eq!(one.set(1), Ok(()));
-        assert_eq!(two.set(9), Ok(()));
-        drop((one, two));
-        assert_eq!(quota.used(), 0);
     }
 }

@@ -82,9 +82,10 @@ impl Admission {
         rules: Option<Arc<dyn Rules>>,
     ) -> Arc<Caller> {
         let standing = rules.as_ref().and_then(|rules| rules.standing(&peer));
+        let memory = self.quotas.shared.memory.allowance(&peer, standing, true);
         Arc::new(Caller {
             accounts: self.accounts(group, standing),
-            memory: self.quotas.shared.memory.allowance(&peer, standing, true),
+            memory: Arc::new(memory.max_unread_bytes(self.limits().unread_bytes.max)),
             rules: rules.as_ref().map(Arc::downgrade),
             peer,
         })
@@ -165,10 +166,11 @@ impl Admission {
         if let Some(per_identity) = limits.calls_per_identity {
             gauges.push(gauge(per_identity, self.most_calls()));
         }
+        let total = &quotas.shared.memory.total;
         gauges.extend([
             gauge(limits.calls_per_connection, most_calls),
-            (Total::SETTING, self.quotas.shared.memory.total.gauge()),
-            (limits.unread_bytes.name, quotas.unread_bytes.gauge()),
+            (Total::SETTING, total.gauge()),
+            gauge(limits.unread_bytes, total.queued_bytes()),
         ]);
         gauges
     }

@@ -27,22 +27,17 @@ pub(super) const SEND_BUFFER_BYTES: usize = 64 * 1024;
 /// Default of [`Router::max_inbound_bytes`](crate::Router::max_inbound_bytes): one hundred requests of maximum size.
 pub(super) const MAX_INBOUND_BYTES: usize = Total::DEFAULT_BYTES;
 
-/// Default limit for the bytes of responses that their clients do not read, over all connections of a server. A response counts once its
-/// client has read nothing for [`UNREAD_TIME`].
+/// Default limit for the bytes of responses that wait to be sent, over all connections of a server.
 pub(super) const MAX_UNREAD_BYTES: usize = 100 * MAX_MESSAGE_BYTES;
-
-/// Time without progress after which a response counts as unread.
-pub(super) const UNREAD_TIME: Duration = Duration::from_secs(1);
 
 /// Time for which a server with roles serves a client that may not call any method. The client receives the reason as the status of its
 /// first calls.
 pub(super) const UNKNOWN_PEER_TIME: Duration = Duration::from_secs(2);
 
-/// Minimum sizes of the reserves. A peer may use half of what is free, so there is room for a response of maximum size.
+/// Minimum sizes of the reserves.
 const MIN_RESERVES: MinReserves = MinReserves {
     connections: 32,
     calls: 64,
-    unread_bytes: 2 * MAX_MESSAGE_BYTES + 1024,
 };
 
 /// Maximum waiting time for a place if no other connection of the same group gets one either. Then the client is told the reason. Most

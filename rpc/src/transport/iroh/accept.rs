@@ -240,9 +240,11 @@ impl IrohServer {
         self
     }
 
-    /// Sets the maximum number of bytes of responses that their clients do not read, over all connections. A response counts if its client
-    /// has read nothing for one second. Requests that handlers do not read count from 48 MiB on each connection.
-    /// Calls that exceed the limit are cancelled. The default is 1000 MiB.
+    /// Sets the bytes of responses that may wait to be sent, over all connections. The default is 1000 MiB, and two thirds of
+    /// [`Router::max_inbound_bytes`] apply if that is less.
+    ///
+    /// At the limit, the handlers of methods with large responses wait until earlier responses have been sent. A response fails with
+    /// `RESOURCE_EXHAUSTED` only if its client reads nothing for five seconds while the server has no room.
     #[must_use]
     pub fn max_unread_bytes(self, max: usize) -> Self {
         self.with(|settings| settings.limits.unread_bytes.max = max)

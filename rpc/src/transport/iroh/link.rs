@@ -36,8 +36,8 @@ use crate::{
     platform::{Handle, IS_BROWSER, Instant, lock, page_hidden, sleep, spawn, timeout},
     server::peers::Traffic,
     transport::link::{
-        Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, RecvHalf,
-        SendHalf, StreamCode,
+        Broken, CloseCode, DEFAULT_MAX_CALLS, Link, MAX_UNREAD_STREAMS, Packets, Pulse, RecvHalf,
+        Route, SendHalf, StreamCode, Windows,
     },
 };
 
@@ -255,55 +255,6 @@ impl Link for IrohLink {
         self.connection.accept_uni().await.map_err(broken)
     }
 
-    fn make_room(&self, streams: usize) {
-        let mut bytes = streams.saturating_mul(self.stream_window_bytes as usize);
-        let serves = self.endpoint.is_some() == self.is_reversed;
-        if serves {
-            // A far caller may not make this side hold more bytes than a near one.
-            bytes = bytes.min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize);
-        } else {
-            // QUIC announces room only when an eighth of the window is free.
-            bytes = bytes.saturating_add(bytes / 7);
-        }
-        self.set_window(
-            self.is_reversed.into(),
-            bytes.saturating_add(CONNECTION_WINDOW_BYTES as usize),
-        );
-    }
-
-    fn widen(&self, bytes: usize) {
-        self.set_window(2, bytes);
-    }
-
-    fn probe(&self) -> bool {
-        // iroh does not offer the PING of QUIC, but announces every growth of the window.
-        let probes = lock(&self.shared.windows)[3];
-        self.set_window(3, probes as usize + 1);
-        true
-    }
-
-    fn payload_bytes(&self) -> (u64, u64) {
-        let stats = self.connection.stats();
-        [stats.udp_tx, stats.udp_rx]
-            .map(|it| it.bytes.saturating_sub(it.datagrams * MIN_HEADER_BYTES))
-            .into()
-    }
-
-    fn check_path(&self, is_silent: bool) -> bool {
-        let dialled = self.endpoint.as_ref().zip(self.shared.dialled.as_ref());
-        !IS_BROWSER && lock(&self.shared.reminders).check(&self.connection, dialled, is_silent)
-    }
-
-    fn spare_streams(&self) -> usize {
-        (CONNECTION_WINDOW_BYTES / self.stream_window_bytes) as usize
-    }
-
-    fn allow_uni_streams(&self, streams: u32) {
-        let streams = streams.clamp(DEFAULT_MAX_CALLS, MAX_UNI_STREAMS);
-        self.connection
-            .set_max_concurrent_uni_streams(VarInt::from_u32(streams));
-    }
-
     fn close(&self, code: CloseCode, reason: &str) {
         self.close_with(code as u32, reason);
         // An endpoint whose last handle is dropped sends nothing more. The peer would then notice the end of the connection only by its
@@ -343,24 +294,53 @@ impl Link for IrohLink {
     fn peer(&self) -> Peer {
         Peer::Key(*self.connection.remote_id().as_bytes())
     }
+}
 
-    fn network_path(&self) -> NetworkPath {
-        let paths = self.connection.paths();
-        let selected = paths.iter().max_by_key(|path| path.is_selected());
-        match selected.as_ref().map(|path| path.remote_addr()) {
-            Some(TransportAddr::Ip(address)) => NetworkPath::Direct(*address),
-            Some(TransportAddr::Relay(relay)) => {
-                NetworkPath::Relay(relay.origin().ascii_serialization())
-            }
-            _ => NetworkPath::Other,
+impl Windows for IrohLink {
+    fn make_room(&self, streams: usize) {
+        let mut bytes = streams.saturating_mul(self.stream_window_bytes as usize);
+        let serves = self.endpoint.is_some() == self.is_reversed;
+        if serves {
+            // A far caller may not make this side hold more bytes than a near one.
+            bytes = bytes.min(MAX_UNREAD_STREAMS * STREAM_WINDOW_BYTES as usize);
+        } else {
+            // QUIC announces room only when an eighth of the window is free.
+            bytes = bytes.saturating_add(bytes / 7);
         }
+        self.set_window(
+            self.is_reversed.into(),
+            bytes.saturating_add(CONNECTION_WINDOW_BYTES as usize),
+        );
     }
 
-    async fn watch_path(&self, changed: impl Fn() + Send) {
-        let mut paths = self.connection.paths_stream();
-        while paths.next().await.is_some() {
-            changed();
-        }
+    fn widen(&self, bytes: usize) {
+        self.set_window(2, bytes);
+    }
+
+    fn payload_bytes(&self) -> (u64, u64) {
+        let stats = self.connection.stats();
+        [stats.udp_tx, stats.udp_rx]
+            .map(|it| it.bytes.saturating_sub(it.datagrams * MIN_HEADER_BYTES))
+            .into()
+    }
+
+    fn stream_window_bytes(&self) -> usize {
+        self.stream_window_bytes as usize
+    }
+
+    fn allow_uni_streams(&self, streams: u32) {
+        let streams = streams.clamp(DEFAULT_MAX_CALLS, MAX_UNI_STREAMS);
+        self.connection
+            .set_max_concurrent_uni_streams(VarInt::from_u32(streams));
+    }
+}
+
+impl Pulse for IrohLink {
+    fn probe(&self) -> bool {
+        // iroh does not offer the PING of QUIC, but announces every growth of the window.
+        let probes = lock(&self.shared.windows)[3];
+        self.set_window(3, probes as usize + 1);
+        true
     }
 
     fn packets(&self) -> Packets {
@@ -461,6 +441,32 @@ impl Link for IrohLink {
                     .for_each(|it| handle.keep_successor(it, dial.distance));
                 return;
             }
+        }
+    }
+}
+
+impl Route for IrohLink {
+    fn check_path(&self, is_silent: bool) -> bool {
+        let dialled = self.endpoint.as_ref().zip(self.shared.dialled.as_ref());
+        !IS_BROWSER && lock(&self.shared.reminders).check(&self.connection, dialled, is_silent)
+    }
+
+    fn network_path(&self) -> NetworkPath {
+        let paths = self.connection.paths();
+        let selected = paths.iter().max_by_key(|path| path.is_selected());
+        match selected.as_ref().map(|path| path.remote_addr()) {
+            Some(TransportAddr::Ip(address)) => NetworkPath::Direct(*address),
+            Some(TransportAddr::Relay(relay)) => {
+                NetworkPath::Relay(relay.origin().ascii_serialization())
+            }
+            _ => NetworkPath::Other,
+        }
+    }
+
+    async fn watch_path(&self, changed: impl Fn() + Send) {
+        let mut paths = self.connection.paths_stream();
+        while paths.next().await.is_some() {
+            changed();
         }
     }
 }

@@ -41,8 +41,8 @@ use crate::{
     },
     server::peers::Traffic,
     transport::link::{
-        Broken, CloseCode, Connection, DEFAULT_MAX_CALLS, Link, LivenessConfig, Packets, RecvHalf,
-        SendHalf, StreamCode,
+        Broken, CloseCode, Connection, DEFAULT_MAX_CALLS, Link, LivenessConfig, Packets, Pulse,
+        RecvHalf, Route, SendHalf, StreamCode, Windows,
     },
 };
 
@@ -189,8 +189,8 @@ struct Shared {
     /// The key of this side, if it has dialled.
     dialler: Option<[u8; 32]>,
     peer: [u8; 32],
-    /// Receive windows of the forward and the reverse calls.
-    windows: [AtomicUsize; 2],
+    /// Receive windows of the forward and the reverse calls, and the room for further unread uploads.
+    windows: [AtomicUsize; 3],
 }
 
 impl Drop for Shared {
@@ -222,6 +222,13 @@ impl SimulatedLink {
     fn allow_calls(&self, max: u32) {
         self.socket()
             .allow_streams(true, max.saturating_add(LANE_STREAMS));
+    }
+
+    fn set_window(&self, part: usize, bytes: usize) {
+        let windows = &self.shared.windows;
+        windows[part].store(bytes, Relaxed);
+        self.socket()
+            .set_window(windows.iter().map(|it| it.load(Relaxed)).sum());
     }
 
     fn socket(&self) -> &Socket {
@@ -299,19 +306,6 @@ impl Link for SimulatedLink {
         Ok(self.socket().accept(false).await.map_err(broken)?.1)
     }
 
-    fn make_room(&self, streams: usize) {
-        let windows = &self.shared.windows;
-        let bytes = CONNECTION_WINDOW_BYTES as usize + streams * STREAM_WINDOW_BYTES as usize;
-        windows[usize::from(self.is_reversed)].store(bytes, Relaxed);
-        self.socket()
-            .set_window(windows.iter().map(|it| it.load(Relaxed)).sum());
-    }
-
-    fn allow_uni_streams(&self, streams: u32) {
-        self.socket()
-            .allow_streams(false, streams.max(DEFAULT_MAX_CALLS));
-    }
-
     fn close(&self, code: CloseCode, reason: &str) {
         self.close_with(code as u32, reason);
     }
@@ -327,11 +321,32 @@ impl Link for SimulatedLink {
     fn peer(&self) -> Peer {
         Peer::Key(self.shared.peer)
     }
+}
 
-    fn network_path(&self) -> NetworkPath {
-        NetworkPath::Direct(self.remote())
+impl Windows for SimulatedLink {
+    fn make_room(&self, streams: usize) {
+        let bytes = CONNECTION_WINDOW_BYTES as usize + streams * STREAM_WINDOW_BYTES as usize;
+        self.set_window(self.is_reversed.into(), bytes);
     }
 
+    fn widen(&self, bytes: usize) {
+        self.set_window(2, bytes);
+    }
+
+    fn payload_bytes(&self) -> (u64, u64) {
+        (
+            self.socket().peer().received_bytes(),
+            self.socket().received_bytes(),
+        )
+    }
+
+    fn allow_uni_streams(&self, streams: u32) {
+        self.socket()
+            .allow_streams(false, streams.max(DEFAULT_MAX_CALLS));
+    }
+}
+
+impl Pulse for SimulatedLink {
     fn packets(&self) -> Packets {
         Packets {
             received: self.socket().received().0,
@@ -377,6 +392,12 @@ impl Link for SimulatedLink {
                 return;
             }
         }
+    }
+}
+
+impl Route for SimulatedLink {
+    fn network_path(&self) -> NetworkPath {
+        NetworkPath::Direct(self.remote())
     }
 }
 

@@ -1,6 +1,4 @@
-//! Memory budget of a connection: bytes received and not yet consumed, and bytes queued and not yet sent.
-//!
-//! The budget also decides which stream writes next when the streams of a connection compete for its window.
+//! [`Budget`]: what the streams of a connection share: its windows, the turns of its writers, and the count of its queued bytes.
 
 use std::{
     collections::HashMap,
@@ -16,21 +14,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 
-use super::{
-    limits::{MAX_INBOUND_BYTES, MAX_OUTBOUND_BYTES},
-    wire::limits::MAX_PAYLOAD_BYTES,
-};
+use super::{limits::MAX_UNREAD_STREAMS, windows::Windows};
 use crate::{
-    call::{Charge, Intake},
-    message::Status,
-    platform::{lock, sleep, text::LogLimiter, timeout},
-    server::admission::{Caller, Exceeded, Held},
+    call::{Allowance, Charge, Intake, LARGE_RESPONSE_BYTES},
+    message::Result,
+    platform::{lock, timeout},
 };
-
-/// Time without progress after which a large message gives its share of [`MAX_OUTBOUND_BYTES`] back.
-const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Step, in streams, by which the receive window of the connection grows.
 const STREAMS_STEP: usize = 8;
@@ -54,20 +45,15 @@ const SHORT_TURNS: usize = 128;
 pub(super) struct Budget(Arc<Inner>);
 
 struct Inner {
-    inbound: Arc<Semaphore>,
-    outbound: Arc<Semaphore>,
-    stalled: Arc<Semaphore>,
-    on_room_on_path: Notify,
-    /// Number of streams that are open for reading, and the bytes that were read from all streams.
-    readers: AtomicUsize,
+    /// Bytes that were read from all streams.
     read_bytes: AtomicUsize,
     /// Number of open streams that carry messages.
     streams: AtomicUsize,
     /// Number of streams for which the connection's receive window has room.
     window_streams: AtomicUsize,
-    make_room: Box<dyn Fn(usize) + Send + Sync>,
-    /// The peer, if this side serves it.
-    caller: Option<Arc<Caller>>,
+    windows: Box<dyn Windows>,
+    /// The memory of the peer, if this side serves it.
+    memory: Option<Arc<Allowance>>,
     /// Whether the streams carry the peer's calls, and not the responses to calls of this side.
     is_server: bool,
     queued_bytes: AtomicUsize,
@@ -82,53 +68,30 @@ struct Inner {
 }
 
 impl Budget {
-    /// Creates the budget of a client's connection.
-    ///
-    /// `make_room` sets the receive window of the connection. Its argument is the number of streams that may be full and unread.
-    ///
-    /// The client continues to write `max_stalled` stalled large messages without a share of the budget. A message also stalls if the path
-    /// is slow. More of them would then fill the connection's window with their beginnings, and no message could be completed.
-    ///
-    /// If this side also serves the peer, incomplete responses count towards the memory of that `caller`.
-    pub(super) fn new(
-        max_stalled: usize,
-        caller: Option<Arc<Caller>>,
-        make_room: impl Fn(usize) + Send + Sync + 'static,
-    ) -> Self {
-        Self::with(max_stalled, caller, false, make_room)
+    /// Creates the budget of a client's connection. If this side also serves the peer, incomplete responses count towards its `memory`.
+    pub(super) fn of_client(windows: impl Windows, memory: Option<Arc<Allowance>>) -> Self {
+        Self::new(Box::new(windows), memory, false)
     }
 
     /// Creates the budget of a client without a connection.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(super) fn detached() -> Self {
-        Self::new(super::io::SPARE_STREAMS, None, |_| {})
+        struct Unlimited;
+        impl Windows for Unlimited {}
+        Self::of_client(Unlimited, None)
     }
 
-    /// Creates the budget of a server's connection. Its responses may be unread as far as the limits of the server allow.
-    pub(super) fn of_server(
-        caller: Arc<Caller>,
-        make_room: impl Fn(usize) + Send + Sync + 'static,
-    ) -> Self {
-        Self::with(Semaphore::MAX_PERMITS, Some(caller), true, make_room)
+    pub(super) fn of_server(windows: impl Windows, memory: Arc<Allowance>) -> Self {
+        Self::new(Box::new(windows), Some(memory), true)
     }
 
-    fn with(
-        max_stalled: usize,
-        caller: Option<Arc<Caller>>,
-        is_server: bool,
-        make_room: impl Fn(usize) + Send + Sync + 'static,
-    ) -> Self {
+    fn new(windows: Box<dyn Windows>, memory: Option<Arc<Allowance>>, is_server: bool) -> Self {
         Self(Arc::new(Inner {
-            inbound: Arc::new(Semaphore::new(MAX_INBOUND_BYTES)),
-            outbound: Arc::new(Semaphore::new(MAX_OUTBOUND_BYTES)),
-            stalled: Arc::new(Semaphore::new(max_stalled)),
-            on_room_on_path: Notify::new(),
-            readers: AtomicUsize::new(0),
             read_bytes: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
             window_streams: AtomicUsize::new(0),
-            make_room: Box::new(make_room),
-            caller,
+            windows,
+            memory,
             is_server,
             queued_bytes: AtomicUsize::new(0),
             peak_bytes: AtomicUsize::new(0),
@@ -139,57 +102,8 @@ impl Budget {
         }))
     }
 
-    /// Waits in first-in, first-out order until a payload of `bytes` may be received.
-    ///
-    /// The permit covers the whole payload, so that every payload that was begun can be completed.
-    pub(super) async fn inbound(self, bytes: usize) -> OwnedSemaphorePermit {
-        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
-        Arc::clone(&self.0.inbound)
-            .acquire_many_owned(bytes)
-            .await
-            .expect("the semaphore is never closed")
-    }
-
-    /// Returns a permit to write a large message of `bytes`, or `None` if the budget is exhausted.
-    pub(super) fn try_outbound(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
-        Arc::clone(&self.0.outbound)
-            .try_acquire_many_owned(bytes)
-            .ok()
-    }
-
-    /// Waits in first-in, first-out order until a large message of `bytes` may be written.
-    pub(super) async fn outbound(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let bytes = u32::try_from(bytes.min(MAX_PAYLOAD_BYTES)).unwrap_or(u32::MAX);
-        Arc::clone(&self.0.outbound)
-            .acquire_many_owned(bytes)
-            .await
-            .expect("the semaphore is never closed")
-    }
-
-    /// Resolves when a write that has made no progress since this call counts as stalled.
-    ///
-    /// The permit allows the writer to continue without its share of [`MAX_OUTBOUND_BYTES`].
-    /// An upload of many messages needs no permit while the path has room. Its handler is busy then, and the
-    /// server widens the window for it.
-    pub(super) async fn stalled(&self, is_upload: bool) -> Option<OwnedSemaphorePermit> {
-        // The future is boxed when it is first polled. Most writes complete before that and allocate nothing.
-        let permit = Box::pin(async {
-            sleep(STALL_TIMEOUT).await;
-            select! {
-                permit = Arc::clone(&self.0.stalled).acquire_owned() => permit.ok(),
-                () = self.0.on_room_on_path.notified(), if is_upload => None,
-            }
-        });
-        permit.await
-    }
-
-    pub(super) fn path_has_room(&self) {
-        self.0.on_room_on_path.notify_waiters();
-    }
-
-    pub(super) fn readers(&self) -> &AtomicUsize {
-        &self.0.readers
+    pub(super) fn windows(&self) -> &dyn Windows {
+        &*self.0.windows
     }
 
     pub(super) fn read_bytes(&self) -> &AtomicUsize {
@@ -198,56 +112,32 @@ impl Budget {
 
     /// Returns the meter for the responses to a call, if this side also serves the peer.
     pub(super) fn intake_of_responses(&self) -> Option<Intake> {
-        let caller = self.0.caller.as_ref()?;
-        Some(Intake::of_responses(Charge::new(caller.memory(), false)))
+        let memory = self.0.memory.as_ref()?;
+        Some(Intake::of_responses(Charge::new(memory, false)))
     }
 
-    /// Returns whether the server limits the total of unread responses.
-    pub(super) fn limits_unread(&self) -> bool {
-        self.0.is_server
-    }
-
-    /// Charges the bytes of a response that the peer does not read.
+    /// Waits for `room` to send `bytes`.
     ///
     /// # Errors
-    /// All unread responses of the server together would exceed their limit. This is logged.
-    pub(super) fn charge_unread(&self, bytes: usize) -> Result<Option<Held>, Exceeded> {
-        static REFUSED: LogLimiter = LogLimiter::new();
-        let Some(caller) = self.0.caller.as_ref().filter(|_| self.0.is_server) else {
-            return Ok(None);
-        };
-        let mut charge = caller.hold_unread();
-        if let Err(Exceeded(limit)) = charge.set(bytes) {
-            if let Some(left_out) = REFUSED.permit() {
-                tracing::warn!(
-                    limit_bytes = limit,
-                    left_out,
-                    "cancelled a response that its client does not read: unread responses use as much memory as \
-                     `IrohServer::max_unread_bytes` allows"
-                );
-            }
-            return Err(Exceeded(limit));
-        }
-        Ok(Some(charge))
-    }
-
-    /// Waits for `room` to send a response. After [`STALL_TIMEOUT`], the bytes of the response count as unread until the charge is dropped.
-    ///
-    /// # Errors
-    /// All unread responses of the server together would exceed their limit.
-    pub(super) async fn wait_to_send<T>(
+    /// The bytes are a large response that [must make way](Allowance::left_unread).
+    pub(super) async fn unless_unread<T>(
         &self,
         bytes: usize,
         room: impl Future<Output = T>,
-    ) -> Result<(T, Option<Held>), Exceeded> {
-        let mut room = pin!(room);
+    ) -> Result<T> {
+        let is_counted = self.0.is_server && bytes > LARGE_RESPONSE_BYTES;
+        let Some(memory) = self.0.memory.as_ref().filter(|_| is_counted) else {
+            return Ok(room.await);
+        };
+        // The future is boxed when it is first polled. Most writes complete before that.
+        let unread = async {
+            Box::pin(memory.left_unread(|| self.windows().payload_bytes().0, || true)).await
+        };
         tokio::select! {
             biased;
-            room = &mut room => return Ok((room, None)),
-            () = sleep(STALL_TIMEOUT), if self.limits_unread() => {}
+            room = room => Ok(room),
+            status = unread => Err(status),
         }
-        let charge = self.charge_unread(bytes)?;
-        Ok((room.await, charge))
     }
 
     /// Counts a stream of messages until the guard is dropped.
@@ -257,7 +147,12 @@ impl Budget {
         let streams = self.0.streams.fetch_add(1, Ordering::Relaxed) + 1;
         let wanted = streams.next_multiple_of(STREAMS_STEP);
         if self.0.window_streams.fetch_max(wanted, Ordering::Relaxed) < wanted {
-            (self.0.make_room)(wanted);
+            let most = if self.0.is_server {
+                MAX_UNREAD_STREAMS
+            } else {
+                usize::MAX
+            };
+            self.windows().make_room(wanted.min(most));
         }
         OpenStream(self.clone())
     }
@@ -361,14 +256,6 @@ impl fmt::Debug for Inner {
     }
 }
 
-/// Returns the status of a call whose response the client does not read.
-pub(super) fn unread_exceeded(Exceeded(limit): Exceeded) -> Status {
-    Status::resource_exhausted(format!(
-        "the response was discarded, because its client did not read it in time: unread responses use as many of {limit} bytes as this \
-         client may use (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`, `--max-buffer-bytes` of a tunnel)"
-    ))
-}
-
 /// Guard of a lane with frames that it cannot write.
 #[derive(Debug)]
 pub(super) struct BlockedLane(Budget);
@@ -431,7 +318,7 @@ impl Drop for OpenStream {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 

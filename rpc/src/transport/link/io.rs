@@ -6,18 +6,17 @@ use std::{
     fmt,
     future::Future,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use bytes::Bytes;
 
-use crate::{
-    call::{Peer, connection::NetworkPath},
-    platform::text::OneLine,
-};
+use super::{pulse::Pulse, route::Route, windows::Windows};
+use crate::{call::Peer, platform::text::OneLine};
 
 /// An open connection that carries many streams. Clones are handles to the same connection.
-pub trait Link: Clone + Send + Sync + 'static {
+///
+/// The other traits have a default for each method, so a simple link implements them with empty blocks.
+pub trait Link: Windows + Pulse + Route + Clone {
     /// Sending half of a stream.
     type Send: SendHalf;
     /// Receiving half of a stream.
@@ -44,14 +43,6 @@ pub trait Link: Clone + Send + Sync + 'static {
     /// Accepts the next one-way stream that the peer opens.
     fn accept_uni(&self) -> impl Future<Output = Result<Self::Recv, Broken>> + Send;
 
-    /// Sets the connection's receive window so that `streams` streams can be full and unread without blocking the other streams.
-    fn make_room(&self, streams: usize);
-
-    /// Lets the peer have `streams` one-way streams open. Links without such a limit ignore the call.
-    fn allow_uni_streams(&self, streams: u32) {
-        let _ = streams;
-    }
-
     /// Closes the connection immediately. Data that was not delivered is lost.
     fn close(&self, code: CloseCode, reason: &str);
 
@@ -71,107 +62,6 @@ pub trait Link: Clone + Send + Sync + 'static {
     fn name(&self) -> String {
         self.peer().to_string()
     }
-
-    /// Returns the current route of the packets.
-    fn network_path(&self) -> NetworkPath {
-        NetworkPath::Other
-    }
-
-    /// Calls `changed` whenever the [route](Self::network_path) may have changed.
-    fn watch_path(&self, changed: impl Fn() + Send) -> impl Future<Output = ()> + Send {
-        drop(changed);
-        std::future::ready(())
-    }
-
-    /// Returns the packet counters of the connection.
-    fn packets(&self) -> Packets;
-
-    /// Returns the number of acknowledgements received since the connection was opened.
-    ///
-    /// Unlike any other packet, an acknowledgement proves that the peer receives packets of this side.
-    fn acknowledged(&self) -> u64 {
-        self.packets().received
-    }
-
-    /// Returns how often the addresses, interfaces or routes of this side have changed.
-    ///
-    /// Silence after such a change is no evidence that the peer has failed.
-    fn network_changes(&self) -> u64 {
-        0
-    }
-
-    /// Returns how long the peer may be silent before this side closes the connection.
-    ///
-    /// `None` means that the link itself closes the connection to a silent peer.
-    fn max_silence(&self) -> Option<Duration> {
-        None
-    }
-
-    /// Returns the interval at which packets arrive on an idle connection.
-    fn keep_alive(&self) -> Duration {
-        KEEP_ALIVE
-    }
-
-    /// Checks whether a silent peer is known to have exited, before [`max_silence`](Self::max_silence) has passed.
-    fn is_gone(&self) -> impl Future<Output = bool> + Send {
-        std::future::ready(false)
-    }
-
-    /// Resolves when a silent peer is known to have lost this connection, because it answers on a
-    /// new one. A client drops the future when the silence ends.
-    fn restarted(&self) -> impl Future<Output = ()> + Send {
-        std::future::pending()
-    }
-
-    /// Returns the number of streams that may be full and unread without blocking the connection.
-    fn spare_streams(&self) -> usize {
-        SPARE_STREAMS
-    }
-
-    /// Sets the bytes by which the receive window exceeds that of [`make_room`](Self::make_room).
-    #[doc(hidden)]
-    fn widen(&self, _bytes: usize) {}
-
-    /// Returns the bytes that were sent and received, without the headers of packets.
-    #[doc(hidden)]
-    fn payload_bytes(&self) -> (u64, u64) {
-        (0, 0)
-    }
-
-    /// Sends a packet that the peer acknowledges, outside of all streams. Returns false if the link cannot.
-    ///
-    /// A probe on a lane would be lost in an outage, and hold up the calls behind it until QUIC repeats it.
-    #[doc(hidden)]
-    fn probe(&self) -> bool {
-        false
-    }
-
-    /// Lets the link look for a better path, about once a second. Returns whether the path has carried
-    /// only small packets for five seconds, although large ones were sent.
-    #[doc(hidden)]
-    fn check_path(&self, _is_silent: bool) -> bool {
-        false
-    }
-}
-
-/// Time after which [`Link::check_path`] reports a narrow path.
-pub(crate) const NARROW_TIME: Duration = Duration::from_secs(5);
-
-/// Default of [`Link::keep_alive`].
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(1100);
-
-/// Default of [`Link::spare_streams`].
-pub(super) const SPARE_STREAMS: usize = 64;
-
-/// Packet counters of a connection since it was opened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Packets {
-    /// Packets sent.
-    pub sent: u64,
-    /// Sent packets that were lost.
-    pub lost: u64,
-    /// Packets received.
-    pub received: u64,
 }
 
 /// Sending half of a stream.
@@ -194,12 +84,6 @@ pub trait SendHalf: Send + 'static {
 
     /// Resets the stream. Data that was not delivered is lost.
     fn reset(&mut self, code: StreamCode);
-
-    /// Resets a stream whose peer has left too much unread.
-    #[doc(hidden)]
-    fn reset_unread(&mut self) {
-        self.reset(StreamCode::Cancelled);
-    }
 
     /// Resolves when the peer has acknowledged all data, has stopped the stream, or the connection is lost.
     fn stopped(&mut self) -> impl Future<Output = ()> + Send + 'static;
@@ -262,10 +146,9 @@ pub enum StreamCode {
     Cancelled = 1,
     /// The peer violated the protocol or one of its limits.
     Protocol = 2,
+    /// The server has discarded a response that its client did not read.
+    Unread = 3,
 }
-
-/// Code of a stream after [`SendHalf::reset_unread`], on a link that can tell it from a cancellation.
-pub(crate) const UNREAD_CODE: u64 = 3;
 
 /// Application error codes for closing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,18 +5,20 @@
 //!
 //! | first frame | stream | use |
 //! |---|---|---|
-//! | Ping | bidirectional | a *lane*, shared by small unary calls of one priority |
-//! | Request | bidirectional | one call: large or streaming |
+//! | Ping | bidirectional | a *lane*, shared by the small calls and the short streams of one priority |
+//! | Request | bidirectional | one call with a large request |
 //! | Response | one-way, from the server | a response that is too large for its lane |
+//! | StreamEnd | bidirectional from the client, one-way from the server | the rest of a stream that has outgrown its lane |
 //!
 //! Files import only from files that are listed above them:
 //!
 //! | file | content |
 //! |---|---|
-//! | `io` `limits`  | traits of connections and streams; limits and size checks |
-//! | `budget` `services` `silence` | memory of a connection; services in the hello; detection of silent peers |
+//! | `windows` `pulse` `route` `io` `limits` | traits of connections and streams; limits |
+//! | `budget` `credit` | the turns of a connection's writers; what a client may send before handlers read it |
+//! | `services` `silence` | services in the hello; detection of silent peers |
 //! | `stream/` | frames on one stream |
-//! | `ticket` `ping` `lane/` | the secret of a ticket; Ping and Pong frames; send queue and pump of a lane |
+//! | `ticket` `ping` `lane/` | the secret of a ticket; Ping and Pong frames; send queue, pump and streams of a lane |
 //! | `server/` | the side that serves calls |
 //! | `client/` | the side that makes calls |
 //!
@@ -27,13 +29,16 @@
 mod budget;
 pub(crate) mod client;
 mod compression;
+mod credit;
 mod drain;
 mod io;
 mod lane;
 mod limits;
 mod ping;
+mod pulse;
 #[cfg(feature = "fuzzing")]
 mod replay;
+mod route;
 pub(crate) mod server;
 mod services;
 mod silence;
@@ -43,6 +48,7 @@ mod stream;
     allow(dead_code, reason = "only iroh has tickets")
 )]
 mod ticket;
+mod windows;
 pub(crate) mod wire;
 
 pub use budget::Peaks;
@@ -55,17 +61,18 @@ pub(crate) use drain::Drain;
 pub(crate) use drain::drain_begins;
 #[cfg(feature = "iroh")]
 pub(crate) use io::UNKNOWN_PEER_CODE;
-#[cfg(feature = "grpc")]
-pub(crate) use io::UNREAD_CODE;
-pub use io::{Broken, CloseCode, Link, Packets, RecvHalf, SendHalf, StreamCode};
+pub use io::{Broken, CloseCode, Link, RecvHalf, SendHalf, StreamCode};
 #[cfg(feature = "iroh")]
 pub(crate) use limits::DEFAULT_MAX_CALLS;
 #[cfg(feature = "iroh")]
 pub(crate) use limits::MAX_UNREAD_STREAMS;
+pub use pulse::{Packets, Pulse};
+pub use route::Route;
 pub use server::serve;
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use server::{Direction, ServedPeer, serve_in};
 pub use services::Services;
+pub use windows::Windows;
 // Users name these in `transport::iroh`, if that module exists.
 #[cfg(any(feature = "iroh", feature = "grpc"))]
 pub(crate) use silence::MAX_SILENCE;
@@ -79,8 +86,8 @@ pub use {client::LivenessConfig, server::Limits};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use crate::message::agreement::{judge_outline, outline_of};
-#[cfg(feature = "iroh")]
-pub(crate) use io::{KEEP_ALIVE, NARROW_TIME, REFUSED_CODE};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use replay::replay;
+#[cfg(feature = "iroh")]
+pub(crate) use {io::REFUSED_CODE, pulse::KEEP_ALIVE, route::NARROW_TIME};

@@ -17,15 +17,18 @@ pub(super) const HELLO_ID: RequestId = RequestId(*b"hello\0\x80\0\x80\0\0\0\0\0\
 pub(super) const KEEP_ALIVE_ID: RequestId = RequestId(*b"quiet\0\x80\0\x80\0\0\0\0\0\0\0");
 
 /// Appends the Ping that opens a lane and carries the client's hello. `offer` contains the limit on
-/// calls and the services of a client that takes calls.
+/// calls, the services and the credit of a client that takes calls.
 pub(super) fn put_client_hello(
     priority: Priority,
-    offer: Option<&(u32, Services)>,
+    offer: Option<(&(u32, Services), usize)>,
     draining: bool,
     secret: Option<Secret>,
     out: &mut BytesMut,
 ) {
+    let (offer, credit_bytes) = offer.unzip();
     let hello = Hello {
+        credit_bytes: credit_bytes.unwrap_or(0),
+        has_lane_streams: offer.is_some(),
         version: u32::from(wire::VERSION),
         priority,
         max_calls: offer.map_or(0, |it| it.0.max(1)),

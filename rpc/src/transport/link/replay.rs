@@ -39,10 +39,7 @@ pub fn replay(chunks: Vec<Bytes>) -> Replay {
     let mut cx = Context::from_waker(Waker::noop());
     let end = loop {
         match reader.poll_frame(&mut cx) {
-            Poll::Ready(Ok(Some(frame))) => {
-                reader.release();
-                frames.push(frame);
-            }
+            Poll::Ready(Ok(Some(frame))) => frames.push(frame),
             Poll::Ready(Ok(None)) => break Ok(()),
             Poll::Ready(Err(ReadError::Wire(error))) => break Err(error),
             Poll::Ready(Err(ReadError::Broken(broken))) => {

@@ -6,7 +6,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use super::io::{KEEP_ALIVE, Link, NARROW_TIME};
+use super::{io::Link, pulse::KEEP_ALIVE, route::NARROW_TIME};
 use crate::platform::{Instant, sleep, timeout};
 
 /// Default time after which the connection to a silent peer is closed. After an outage of 30 seconds,
@@ -43,7 +43,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(7);
 /// Resolves to the length of the silence when the peer is lost.
 ///
 /// A peer is lost when the link reports that the peer has exited, or when the peer has been silent for both `at_least` and
-/// [`Link::max_silence`] while this side [is not roaming](Silence::is_roaming). The peer is silent while the counter `heard` does not
+/// [`Pulse::max_silence`](super::Pulse::max_silence) while this side [is not roaming](Silence::is_roaming). The peer is silent while the counter `heard` does not
 /// change. `on_step` is called after each step. It must send something that the peer acknowledges if [`Silence::needs_probe`] is true.
 pub(super) async fn silent<L: Link>(
     link: &L,

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::call::{MessageOptions, Origin, PendingCall, encode_request};
 use crate::{
-    call::{Request, Response, oneway::Delivery},
+    call::{Request, Response},
     message::{METADATA_ADVICE, Result, Status},
     platform::Handle,
     transport::{
@@ -54,9 +54,7 @@ impl Streams {
         guard: impl Send + Unpin + 'static,
     ) -> Result<Response> {
         let keeps_sending = request.state.keeps_sending();
-        let mut on_sent = request
-            .is_oneway()
-            .then(|| Delivery::on_sent(request.state.delivery()));
+        let mut delivery = request.state.delivery();
         let (started, mut pump) = self.start(request)?;
         let mut response = self.receive_buffer.response(started.response);
         // Counts the call as cancelled, unless the call is answered.
@@ -65,8 +63,8 @@ impl Streams {
         let head = poll_fn(move |cx| {
             pumping.take_if(|pump| pump.poll(cx).is_ready());
             // The server reads one message of a sequence at a time. Later ones would only take the window from this one.
-            if let Some(on_sent) = on_sent.take_if(|_| pumping.is_none()) {
-                on_sent();
+            if let Some(delivery) = delivery.take_if(|_| pumping.is_none()) {
+                delivery.sent();
             }
             Pin::new(&mut response).poll(cx)
         });
@@ -100,9 +98,10 @@ impl Streams {
             self.check_long_metadata(&request)?;
         }
         let is_stream = request.body.is_stream();
-        let sequence = request
-            .is_oneway()
-            .then(|| self.id ^ u64::from(request.priority.number()));
+        let sequence = request.is_oneway().then(|| {
+            let origin = request.state.delivery().map_or(0, |it| it.origin);
+            self.id ^ origin ^ u64::from(request.priority.number())
+        });
         let (request, pending) = encode_request(request, &self.options, &self.origin)?;
         let (mut head, body) = request.into_parts();
         if let Some(name) = sequence {

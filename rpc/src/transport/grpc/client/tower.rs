@@ -21,10 +21,7 @@ use super::{
 };
 
 use crate::{
-    call::{
-        Dispatch, Peer, Request, Response, SharedBody, connection::Destination, lend,
-        oneway::Delivery,
-    },
+    call::{Dispatch, Peer, Request, Response, SharedBody, connection::Destination, lend},
     message::Result,
     transport::{
         grpc::protocol::{
@@ -127,7 +124,7 @@ where
 {
     async fn call(self, request: Request) -> Result<Response> {
         let (streams, reroute) = (request.body.is_stream(), request.attempt.reroute.clone());
-        let on_sent = Delivery::on_sent(request.state.delivery());
+        let delivery = request.state.delivery();
         let caller = self.is_in_process.then(|| Caller::of(&request));
         // The requests of a remote caller report its cancellation themselves.
         let keeps_sending =
@@ -153,7 +150,9 @@ where
             (request.map(TonicBody::new), None)
         };
         let response = service.call(request);
-        on_sent();
+        if let Some(delivery) = delivery {
+            delivery.sent();
+        }
         let response = response
             .await
             .map_err(|error| status::of_error(error, pending.path(), Sent::Maybe))?;

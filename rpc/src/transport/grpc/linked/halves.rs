@@ -30,7 +30,7 @@ use crate::{
             config::SEND_BUFFER_BYTES,
             http2::{Head, ReceivedBody as _, RecvBody},
         },
-        link::{Broken, CloseCode, RecvHalf, SendHalf, StreamCode, UNREAD_CODE},
+        link::{Broken, CloseCode, RecvHalf, SendHalf, StreamCode},
     },
 };
 
@@ -50,6 +50,7 @@ impl<B: Data> Stream<B> {
     fn reset(&self, code: StreamCode) {
         lock(&self.send).send_reset(match code {
             StreamCode::Protocol => Reason::PROTOCOL_ERROR,
+            StreamCode::Unread => Reason::ENHANCE_YOUR_CALM,
             StreamCode::Done | StreamCode::Cancelled => Reason::CANCEL,
         });
     }
@@ -58,7 +59,7 @@ impl<B: Data> Stream<B> {
     fn broken(&self, error: Option<&h2::Error>) -> Broken {
         let code = match error.and_then(h2::Error::reason) {
             Some(Reason::PROTOCOL_ERROR) => StreamCode::Protocol as u64,
-            Some(Reason::ENHANCE_YOUR_CALM) => UNREAD_CODE,
+            Some(Reason::ENHANCE_YOUR_CALM) => StreamCode::Unread as u64,
             _ => StreamCode::Cancelled as u64,
         };
         // A drain vouches only for the calls that the server has not ended itself.
@@ -175,11 +176,6 @@ impl<B: Data> SendHalf for Sending<B> {
         } else if !had_ended {
             let _ = lock(&self.stream.send).send_trailers(HeaderMap::new());
         }
-    }
-
-    fn reset_unread(&mut self) {
-        self.has_ended = true;
-        lock(&self.stream.send).send_reset(Reason::ENHANCE_YOUR_CALM);
     }
 
     /// Data counts as acknowledged when it was written: whatever this side sends later arrives after it.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     call::Peer,
-    transport::link::{Broken, CloseCode, Link, Packets},
+    transport::link::{Broken, CloseCode, Link, Packets, Pulse, Route, Windows},
 };
 
 /// Value of `:protocol` in the request that begins a link, and of `content-type` in both directions of its stream.
@@ -98,9 +98,6 @@ impl<S: Side> Link for Http2Link<S> {
         Ok(S::stream(&self.0, Kind::Spare).await?.1)
     }
 
-    /// The windows of HTTP/2 have room for all streams.
-    fn make_room(&self, _: usize) {}
-
     fn close(&self, code: CloseCode, reason: &str) {
         self.0.control.close(code, reason);
     }
@@ -120,16 +117,22 @@ impl<S: Side> Link for Http2Link<S> {
     fn name(&self) -> String {
         self.0.name.clone()
     }
+}
 
+impl<S: Side> Windows for Http2Link<S> {
+    fn payload_bytes(&self) -> (u64, u64) {
+        let traffic = self.0.control.receive_buffer.traffic().measured();
+        (traffic.sent_bytes, traffic.received_bytes)
+    }
+}
+
+impl<S: Side> Pulse for Http2Link<S> {
     fn packets(&self) -> Packets {
         Packets {
             received: self.0.control.receive_buffer.traffic().signs_of_life() as u64,
             ..Packets::default()
         }
     }
-
-    fn payload_bytes(&self) -> (u64, u64) {
-        let traffic = self.0.control.receive_buffer.traffic().measured();
-        (traffic.sent_bytes, traffic.received_bytes)
-    }
 }
+
+impl<S: Side> Route for Http2Link<S> {}

@@ -143,6 +143,12 @@ impl Deframer {
         next_capacity(&self.partial, taken, len_bytes)
     }
 
+    /// Returns the length of the message that has arrived in part, or zero.
+    #[inline]
+    pub(crate) fn awaited_bytes(&self) -> usize {
+        self.message.map_or(0, |prefix| prefix.len_bytes)
+    }
+
     /// Returns the bytes of the chunk that follow the last message.
     pub(crate) fn rest_bytes(&self) -> usize {
         self.chunk.len()

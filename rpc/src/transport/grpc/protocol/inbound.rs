@@ -149,6 +149,9 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Inbound<B> {
             let Some(body) = &mut self.body else {
                 return Poll::Ready(None);
             };
+            if let Some(intake) = &mut self.intake {
+                ready!(intake.poll_place(cx, self.deframer.awaited_bytes()));
+            }
             match ready!(Pin::new(&mut *body).poll_frame(cx)) {
                 Some(Ok(frame)) => self.push(frame),
                 Some(Err(error)) => return self.fail(BodyError::Body(error)),
@@ -560,7 +563,7 @@ mod tests {
         static MESSAGE: [u8; 60_000] = [7; 60_000];
         let memory = InboundMemory::default();
         memory.total.set(150_000, Total::SETTING);
-        let allowance = memory.allowance(&Peer::Unknown, None, false);
+        let allowance = Arc::new(memory.allowance(&Peer::Unknown, None, false));
         let cx = &mut Context::from_waker(Waker::noop());
         let encodings = Encoding::ALL.iter().copied().map(Some);
         for encoding in encodings.chain([None]) {

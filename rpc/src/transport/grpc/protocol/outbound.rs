@@ -127,6 +127,10 @@ impl Outbound {
         self.message.as_ref().map_or(0, Bytes::len)
     }
 
+    pub(crate) const fn compresses(&self) -> bool {
+        self.encoding.is_some()
+    }
+
     /// Discards the remaining messages and ends the body with `status`.
     pub(crate) fn abort(&mut self, status: Status) {
         if !self.done {

@@ -260,7 +260,9 @@ fn read_call<'a, D: Dispatch, B: ReceivedBody>(
         accepted: encoding.and(options.accept_header.as_ref()),
     };
     let method = request.method.descriptor();
-    let single = method.is_some_and(|method| !method.shape.client_streams());
+    // The message of a one-way call that must wait stays in HTTP/2, which slows its sender.
+    let single = method.is_some_and(|method| !method.shape.client_streams())
+        && !request.state.slot().is_some_and(|slot| slot.must_wait());
     let mut inbound = Inbound::new(body, request.method.clone(), encoding, limit_bytes);
     inbound.serve(memory.as_ref().map(|memory| memory.intake(method)));
     inbound.set_compression(request.compression.clone());

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -50,6 +50,8 @@ pub(crate) struct ConnectionContext {
     /// Number of those calls that end at the shutdown, and whether there ever was one.
     pub(super) subscriptions: AtomicUsize,
     pub(super) has_subscribed: AtomicBool,
+    /// Bytes of the bodies of responses that were written to the socket.
+    pub(super) sent_bytes: AtomicU64,
     /// Set by a call that waits until its response is written.
     pub(crate) has_large_response: AtomicBool,
     /// Notifies the calls in flight that they are aborted.
@@ -110,6 +112,7 @@ impl ConnectionContext {
             calls: AtomicUsize::new(0),
             subscriptions: AtomicUsize::new(0),
             has_subscribed: AtomicBool::new(false),
+            sent_bytes: AtomicU64::new(0),
             has_large_response: AtomicBool::new(false),
             abort: Arc::default(),
             #[cfg(feature = "grpc-web")]
@@ -186,17 +189,6 @@ impl ConnectionContext {
             ConnectionShutdown::new(server, self.shared.max_age, max_wait)
         };
         shutdown.ending_with(self.session.clone())
-    }
-
-    /// Logs that a response was ended because its client does not read it. `limit` is the limit for all unread responses.
-    pub(crate) fn report_unread(&self, limit: usize) {
-        if let Some(left_out) = self.shared.unread_responses.permit() {
-            tracing::warn!(
-                peer = %self.peer, limit, left_out,
-                "ended a response that its client does not read: no room is left for it among the bytes of unread responses that \
-                 GrpcServer::max_unread_bytes allows (MAX_UNREAD_BYTES by default)"
-            );
-        }
     }
 
     /// Announces the end of the connection in the next response over HTTP/1.1. HTTP/2 uses GOAWAY instead.

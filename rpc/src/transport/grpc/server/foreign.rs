@@ -40,11 +40,8 @@ impl Received {
             let memory = router.map_or(&*MEMORY, |router| &router.shared.memory);
             memory.total.fit(terminal.size_limits().message_bytes());
             options.fit(memory);
-            memory.allowance(
-                &peer,
-                router.and_then(|router| router.standing(&peer)),
-                false,
-            )
+            let standing = router.and_then(|router| router.standing(&peer));
+            std::sync::Arc::new(memory.allowance(&peer, standing, false))
         });
         let is_critical = method.is_some_and(|method| {
             method.priority == Priority::Critical

@@ -333,10 +333,11 @@ impl GrpcServer {
         self
     }
 
-    /// Sets the maximum number of bytes that the server holds for responses whose clients do not read, over all connections. Beyond the
-    /// limit, the server resets the streams of such responses, and clients receive `RESOURCE_EXHAUSTED`. The default is 1000 MiB.
+    /// Sets the bytes of responses that may wait to be sent, over all connections. The default is 1000 MiB, and two thirds of
+    /// [`Router::max_inbound_bytes`] apply if that is less.
     ///
-    /// A response counts once its client has read nothing for a second. Responses that make progress are not affected.
+    /// At the limit, the handlers of methods with large responses wait until earlier responses have been sent. A response fails with
+    /// `RESOURCE_EXHAUSTED` only if its client reads nothing for five seconds while the server has no room.
     #[must_use]
     pub const fn max_unread_bytes(mut self, max: usize) -> Self {
         self.max_unread_bytes = max;

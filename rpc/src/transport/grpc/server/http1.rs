@@ -40,7 +40,7 @@ use tokio_util::io::{InspectReader, InspectWriter};
 use super::{
     call::{Admitted, refused},
     connection::ConnectionContext,
-    in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    in_flight::{Chunk, InFlight, Recorded, left_unread},
     protocols::ResponseBody,
     shutdown::{NEXT_CALL_TIMEOUT, Step},
     state::ServerState,
@@ -103,7 +103,7 @@ async fn serve_calls(
     let mut unread = pin!(following(
         &watched,
         |it| it.number,
-        |it| unread_over_limit(it.call)
+        |it| left_unread(it.call)
     ));
     loop {
         let state = |it: &Latest| (it.number, it.activity);
@@ -114,7 +114,7 @@ async fn serve_calls(
                 biased;
                 end = &mut http1 => Event::Ended(end),
                 event = timed => event,
-                limit = &mut unread => Event::Unread(limit),
+                () = &mut unread => Event::Unread,
             }
         };
         select! {
@@ -132,8 +132,7 @@ async fn serve_calls(
                     tracing::debug!(peer = %connection.peer, "an answer was not read within its deadline");
                     return connection.session.close("a response was not read within its deadline");
                 }
-                Event::Unread(limit) => {
-                    connection.report_unread(limit);
+                Event::Unread => {
                     return connection.session.close("a response was not read (`GrpcServer::max_unread_bytes`)");
                 }
             },
@@ -179,8 +178,8 @@ enum Event {
     Idle,
     /// A response has exceeded its deadline, and the client does not read it.
     Overdue,
-    /// The server has no memory left within this limit for a response that the client does not read.
-    Unread(usize),
+    /// The server has no memory left for a response that the client does not read.
+    Unread,
 }
 
 /// The latest call of a connection, which has at most one call at a time.

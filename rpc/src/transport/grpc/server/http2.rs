@@ -3,7 +3,7 @@
 use crate::{
     call::{
         HttpCaller, Terminal as _, catch,
-        oneway::{Sequencer, SlotGuard},
+        oneway::{Line, Sequencer, SlotGuard},
     },
     platform::{self, text::OneLine},
     server::{MAX_BATCH_TIME, Order, Schedule, admission::Caller},
@@ -335,7 +335,12 @@ fn join_sequence(
         sequencers.retain(|_, it| !it.is_empty());
         sequencers.reserve(sequencers.len());
     }
-    Some(sequencers.entry(name).or_default().join())
+    Some(
+        sequencers
+            .entry(name)
+            .or_default()
+            .join(Line::new(request.uri().path(), 0)),
+    )
 }
 
 /// Logs the error of a connection, as a warning if the client exceeded a limit.

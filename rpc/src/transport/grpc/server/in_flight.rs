@@ -4,7 +4,6 @@
 //! own, [`Chunk`], which records how much of it was written to the socket. A call keeps its place until everything was written.
 
 use std::{
-    mem,
     pin::Pin,
     sync::{
         Arc, Weak,
@@ -15,16 +14,14 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use http_body::{Body as HttpBody, Frame};
-use tokio::time::sleep;
 
 use super::{
     call::Admitted, connection::ConnectionContext, protocols::ResponseBody, unsent::Unsent,
 };
 use crate::{
-    call::Subscribed,
+    call::{LARGE_RESPONSE_BYTES, MethodSlot, Subscribed},
     message::{MethodDescriptor, Result, Status},
-    server::admission::{CallPermit, Exceeded},
-    transport::grpc::config::UNREAD_TIME,
+    server::admission::CallPermit,
 };
 
 /// Maximum size of the rest of a response whose client is not watched. Such responses are limited by the number of calls.
@@ -144,6 +141,7 @@ impl Buf for Chunk {
         self.bytes.advance(count);
         if let Some(call) = &self.call {
             call.unsent.advance(count);
+            call.connection.sent_bytes.fetch_add(count as u64, Relaxed);
         }
     }
 }
@@ -202,7 +200,17 @@ impl HttpBody for Recorded {
         };
         let polled = Pin::new(&mut *body).poll_frame(cx);
         call.unsent.hold(body.held_bytes());
-        polled.map_ok(|frame| frame.map_data(|bytes| Chunk::new(bytes, call)))
+        let chunk = |mut bytes: Bytes| {
+            if bytes.len() > LARGE_RESPONSE_BYTES && !body.sends_messages_unchanged() {
+                bytes = call
+                    .connection
+                    .caller
+                    .memory()
+                    .queue(MethodSlot::NONE, bytes);
+            }
+            Chunk::new(bytes, call)
+        };
+        polled.map_ok(|frame| frame.map_data(chunk))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -210,30 +218,18 @@ impl HttpBody for Recorded {
     }
 }
 
-/// Charges the memory of a response to its client whenever the client has read nothing for [`UNREAD_TIME`]. Completes with the limit when
-/// there is no room, and never if the response ends before that.
-///
-/// # Cancel safety
-/// Dropping the future returns the charge.
-pub(crate) async fn unread_over_limit(call: Weak<InFlight>) -> usize {
-    let mut watched = call.upgrade().map(|call| {
-        (
-            call.connection.caller.hold_unread(),
-            call.unsent.sent_bytes(),
-        )
-    });
-    while let Some((charge, sent_bytes)) = &mut watched {
-        sleep(UNREAD_TIME).await;
-        let Some(call) = call.upgrade() else {
-            break;
+/// Completes when a response must make way, because its client reads nothing. Never completes if the response ends before that.
+pub(crate) async fn left_unread(call: Weak<InFlight>) {
+    if let Some(connection) = call.upgrade().map(|call| Arc::clone(&call.connection)) {
+        let memory = connection.caller.memory();
+        let is_large = || {
+            call.upgrade()
+                .is_some_and(|call| call.unsent.bytes() > UNWATCHED_BYTES)
         };
-        let before = mem::replace(sent_bytes, call.unsent.sent_bytes());
-        let has_read = *sent_bytes != before;
-        let unread_bytes = if has_read { 0 } else { call.unsent.bytes() };
-        if let Err(Exceeded(limit)) = charge.set(unread_bytes) {
-            return limit;
-        }
+        memory
+            .left_unread(|| connection.sent_bytes.load(Relaxed), is_large)
+            .await;
+    } else {
+        std::future::pending().await
     }
-    drop(watched);
-    std::future::pending().await
 }

@@ -208,6 +208,11 @@ impl ResponseBody {
         }
     }
 
+    /// Returns whether the large chunks are the messages of the handler, which count towards the memory of the server already.
+    pub(crate) const fn sends_messages_unchanged(&self) -> bool {
+        matches!(self, Self::Router(body) if !body.compresses())
+    }
+
     /// Returns the number of bytes that the body holds in addition to the chunks that it has returned.
     pub(crate) fn held_bytes(&self) -> usize {
         match self {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use super::{
     call::refused,
     connection::{ConnectionContext, response_not_read},
-    in_flight::{Chunk, InFlight, Recorded, unread_over_limit},
+    in_flight::{Chunk, InFlight, Recorded, left_unread},
     protocols::ResponseBody,
     woken::wakes_connection,
 };
@@ -52,6 +52,7 @@ pub(super) fn serve_call(
         if find(request.headers(), &CONTENT_TYPE).is_none() && !connection.shared.has_routes() {
             Box::pin(skip(request.body_mut())).await;
         }
+        let guard = guard.map(|guard| (guard, Box::<str>::from(request.uri().path())));
         let answered = call.watch(&mut admitted);
         // Boxed, so that a stream that lasts long does not keep the memory of this future.
         let (answer, has_woken) =
@@ -61,8 +62,8 @@ pub(super) fn serve_call(
             wake_worker().await;
         }
         let answer = match &guard {
-            Some(SlotGuard(slot)) => {
-                Box::pin(async move { slot.in_order(pin!(answer)).await }).left_future()
+            Some((guard, path)) => {
+                Box::pin(async move { guard.run(path, pin!(answer)).await }).left_future()
             }
             None => answer.right_future(),
         };
@@ -163,12 +164,11 @@ async fn send(
             }
             if unread.is_none() && (is_passed || pump.is_blocked()) {
                 connection.has_large_response.store(true, Ordering::Relaxed);
-                unread = Some(Box::pin(unread_over_limit(Arc::downgrade(call))));
+                unread = Some(Box::pin(left_unread(Arc::downgrade(call))));
             }
             if let Some(unread) = &mut unread
-                && let Poll::Ready(limit) = unread.as_mut().poll(cx)
+                && unread.as_mut().poll(cx).is_ready()
             {
-                connection.report_unread(limit);
                 pump.reset(Reason::ENHANCE_YOUR_CALM);
                 return Poll::Ready(());
             }

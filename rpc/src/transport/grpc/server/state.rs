@@ -42,9 +42,6 @@ pub(crate) struct ServerState {
     pub(super) services: OnceLock<Services>,
     /// Limits the log messages about refused connections.
     pub(crate) refused_connections: LogLimiter,
-
-    /// Limits the log messages about unread responses.
-    pub(crate) unread_responses: LogLimiter,
 }
 
 impl ServerState {
@@ -86,8 +83,6 @@ impl ServerState {
             pending_connections: PendingConnections::of_process(),
             handshakes: FairSemaphore::new(config.max_handshakes.max(1)),
             refused_connections: LogLimiter::new(),
-
-            unread_responses: LogLimiter::new(),
         }
     }
 

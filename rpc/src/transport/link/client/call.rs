@@ -11,13 +11,15 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, TryFutureExt as _};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     calls::Answer,
     connection::Connection,
     ids::Ids,
     lane::Lane,
-    permit::{Permit, limit_status},
+    lane_stream,
+    permit::{OnewayShares, Permit, limit_status},
     state::State,
     stream,
 };
@@ -30,7 +32,7 @@ use crate::{
         oneway::Turn,
     },
     message::{
-        Codec, Result, ServiceDescriptor, Shape, SizeLimits, Status,
+        Codec, Priority, Result, ServiceDescriptor, Shape, SizeLimits, Status,
         agreement::{Claim, Claimed},
         limits::MAX_HEAD_BYTES,
     },
@@ -38,10 +40,10 @@ use crate::{
     transport::link::{
         compression,
         io::{CloseCode, Link},
-        lane::{NotQueued, Wake},
+        lane::{LaneSender, NotQueued, Wake},
         limits::HEAD_ROOM_BYTES,
         stream::{FrameReader, Side, put_frame, wire_status},
-        wire::{self, FrameType, RequestId, ResponseHead, WireError},
+        wire::{self, FrameType, Mark, RequestHead, RequestId, ResponseHead, WireError},
     },
 };
 
@@ -158,32 +160,56 @@ impl<L: Link> Future for Call<'_, L> {
                 }
                 Phase::OnLane(call, codec) => {
                     let (answer, codec) = (ready!(call.poll_answer(cx)), *codec);
-                    this.phase = Phase::Ready;
-                    let permit = this.permit.take();
-                    return Poll::Ready(match (answer, codec) {
+                    let result = match (answer, codec) {
                         (Answer::Postcard(payload), Codec::Postcard)
                         | (Answer::Protobuf(payload), Codec::Protobuf) => {
                             decode_response(&payload, this.sizes)
                                 .map_err(|error| wire_status(Side::Client, &error))
                         }
-                        (Answer::Postcard(_) | Answer::Protobuf(_), _) => {
-                            Err(wire_status(Side::Client, &WireError::Malformed("codec")))
+                        (Answer::Postcard(_) | Answer::Protobuf(_), _) => Err(wrong_codec()),
+                        (Answer::Confirmed, _) => Ok(Response::new(Body::one(Bytes::new()))),
+                        (Answer::Continued(begun), _) => {
+                            let is_right = begun.0.codec == codec;
+                            let guards = (
+                                call.sender.take(),
+                                this.permit.take().map(Permit::into_owned),
+                            );
+                            let lane = (Arc::clone(&call.lane.outbox), call.id);
+                            lane_stream::response(
+                                this.connection.clone(),
+                                lane,
+                                *begun,
+                                this.sizes,
+                                guards,
+                            )
+                            .and_then(|response| {
+                                is_right.then_some(response).ok_or_else(wrong_codec)
+                            })
                         }
                         (Answer::Stream(large), _) => {
                             let (mut reader, head) = *large;
                             reader.sizes = this.sizes;
-                            let permit = permit.map(Permit::into_owned);
-                            let connection = this.connection.clone();
-                            let response =
-                                stream::response(connection, reader, &head, codec, permit);
-                            if ResponseHead::announces_failure(&head) {
+                            let guards = (
+                                call.sender.take(),
+                                this.permit.take().map(Permit::into_owned),
+                            );
+                            let response = stream::response(
+                                this.connection.clone(),
+                                reader,
+                                &head,
+                                codec,
+                                guards,
+                            );
+                            if Mark::Fails.is_in(&head) {
                                 this.phase = Phase::OnStream(Box::pin(stream::failure(response)));
                                 continue;
                             }
                             response
                         }
                         (Answer::Failed(status), _) => Err(status),
-                    });
+                    };
+                    (this.phase, this.permit) = (Phase::Ready, None);
+                    return Poll::Ready(result);
                 }
                 Phase::OnStream(call) => {
                     let response = ready!(call.as_mut().poll(cx));
@@ -260,17 +286,26 @@ impl<'a, L: Link> Call<'a, L> {
                 return Err(Status::wrong_codec(method.path));
             }
         }
-        let is_small = fits_lane(request);
+        let is_small = fits_lane(state, request);
         if self.permit.is_none() {
-            // One-way calls count as streams, so that slow handlers leave the reserve to other calls.
-            let may_use_reserve = is_small && !request.is_oneway();
-            self.permit = Permit::try_acquire(state, request.priority, may_use_reserve);
+            // Streams and one-way calls can take long, and leave the reserve to other calls.
+            let is_oneway = request.is_oneway();
+            let may_use_reserve = is_small && !is_oneway && is_unary(request);
+            let mut shares = OnewayShares::default();
+            if is_oneway && request.priority != Priority::Critical {
+                let on_lane = request.body.as_one().filter(|_| is_small);
+                shares = OnewayShares::of(state, on_lane.map_or(0, Bytes::len));
+            }
+            self.permit = Permit::try_acquire(state, request.priority, may_use_reserve, shares);
             if self.permit.is_none() {
                 let (method, deadline) = (request.method.clone(), request.deadline);
                 let is_nested = request.attempt.origin == Origin::Handler;
                 self.phase = blocked(&request.attempt.reroute, async move {
-                    let permit =
-                        before(deadline, Permit::acquire(state, may_use_reserve, is_nested)).await;
+                    let permit = before(
+                        deadline,
+                        Permit::acquire(state, may_use_reserve, is_nested, shares),
+                    )
+                    .await;
                     permit
                         .unwrap_or_else(|| Err(limit_status(state, &method)))
                         .map(Some)
@@ -304,7 +339,8 @@ impl<'a, L: Link> Call<'a, L> {
         let Some(request) = &self.request else {
             return Ok(());
         };
-        let (codec, is_oneway) = (request.codec, request.is_oneway());
+        let (codec, is_oneway, is_upload) =
+            (request.codec, request.is_oneway(), request.body.is_stream());
         let lane = self.connection.lane(request.priority);
         let caller = cx.waker().clone();
         let queued = lane.outbox.try_put(|out, calls| {
@@ -313,8 +349,11 @@ impl<'a, L: Link> Call<'a, L> {
                 return Err(NotQueued::Closed);
             }
             let (is_alone, id) = (calls.expects_single(), calls.begin(caller));
-            put_request(state, request, id, out);
+            if let Some(order) = put_request(state, request, id, out) {
+                calls.set_order(id, order);
+            }
             let wake = match (is_alone, is_oneway) {
+                _ if is_upload => Wake::Never,
                 (true, false) => Wake::Never,
                 (true, true) => Wake::Now,
                 (false, _) => Wake::Last,
@@ -329,10 +368,14 @@ impl<'a, L: Link> Call<'a, L> {
                     id,
                     is_open: true,
                     is_new: true,
+                    sender: None,
                 };
                 if is_oneway {
                     self.connection.queued(request);
                 } else {
+                    if !is_unary(request) {
+                        self.begin_stream(&mut call, is_alone, cx);
+                    }
                     call.listens = is_alone && call.lane.write_alone(cx);
                 }
                 self.phase = Phase::OnLane(call, codec);
@@ -349,6 +392,19 @@ impl<'a, L: Link> Call<'a, L> {
             Err(NotQueued::Closed) => {}
         }
         Ok(())
+    }
+
+    /// Counts a call on a lane as a stream, and begins to send its requests, if they are a stream.
+    #[inline(never)]
+    fn begin_stream(&mut self, call: &mut LaneCall<'a, L>, is_alone: bool, cx: &mut Context<'_>) {
+        self.permit.iter_mut().for_each(Permit::count_as_stream);
+        if let Some(request) = self.request.take_if(|request| request.body.is_stream()) {
+            let sender = LaneSender::new(&call.lane.outbox, call.id, request.codec);
+            call.sender = lane_stream::send_requests(self.connection.state(), sender, request, cx);
+            if !is_alone {
+                call.lane.outbox.put(Wake::Last, |_| {});
+            }
+        }
     }
 }
 
@@ -392,6 +448,8 @@ struct LaneCall<'a, L: Link> {
     is_open: bool,
     /// Whether the answer was not polled yet.
     is_new: bool,
+    /// The task that sends a stream of requests.
+    sender: Option<AbortOnDropHandle<()>>,
 }
 
 impl<L: Link> LaneCall<'_, L> {
@@ -420,7 +478,11 @@ impl<L: Link> Drop for LaneCall<'_, L> {
             outbox.put(Wake::Now, |out| {
                 put_frame(out, FrameType::Error, None, self.id, |_| {})
             });
-            drop(outbox.calls(|calls| calls.abandon(Ids::slot(self.id))));
+            if let Some(Answer::Continued(_)) =
+                outbox.calls(|calls| calls.abandon(Ids::slot(self.id)))
+            {
+                lane_stream::close(outbox, self.id);
+            }
         }
         if self.listens
             && let Some(pump) = self.lane.pump.try_take()
@@ -452,18 +514,37 @@ async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -
     .await
 }
 
-/// Returns whether a call can share a lane: the method is not known to stream, and the request fits into one frame.
+/// Returns whether a call can begin on a lane: its first frame is small, and the server takes streams there if the call has one.
 #[inline]
-fn fits_lane(request: &Request) -> bool {
-    let Some(message) = request.body.as_one() else {
-        return false;
+fn fits_lane<L: Link>(state: &State<L>, request: &Request) -> bool {
+    let message_bytes = match request.body.as_one() {
+        Some(message) => message.len(),
+        // Requests that outlast their response need a stream that outlasts the call.
+        None if request.body.is_stream()
+            && !request.state.keeps_sending()
+            && !request.is_oneway() =>
+        {
+            0
+        }
+        None => return false,
     };
     let head_bytes = request.method.path().len() + request.metadata.size_bytes() + HEAD_ROOM_BYTES;
-    let method = request.method.descriptor();
-    let bytes = head_bytes + message.len();
-    method.is_none_or(|method| method.shape == Shape::Unary)
+    let bytes = head_bytes + message_bytes;
+    (is_unary(request) || state.has_lane_streams())
         // Most calls leave room for any claim, and need not look theirs up.
         && (bytes + Claim::MAX_BYTES <= MAX_HEAD_BYTES || bytes + claim_bytes(request) <= MAX_HEAD_BYTES)
+}
+
+/// Returns whether a call has one request, and its method is not known to stream.
+#[inline]
+fn is_unary(request: &Request) -> bool {
+    let method = request.method.descriptor();
+    !request.body.is_stream() && method.is_none_or(|method| method.shape == Shape::Unary)
+}
+
+#[cold]
+fn wrong_codec() -> Status {
+    wire_status(Side::Client, &WireError::Malformed("codec"))
 }
 
 /// Returns the size of the claim in the head of a request.
@@ -490,10 +571,29 @@ fn decode_response(payload: &[u8], sizes: SizeLimits) -> Result<Response, WireEr
     })
 }
 
-/// Appends the Request frame of a call on a lane.
-fn put_request<L: Link>(state: &State<L>, request: &Request, id: RequestId, out: &mut BytesMut) {
-    let message = request.body.as_one().map_or(&[][..], Bytes::as_ref);
+/// Appends the Request frame of a call on a lane. Returns the number of a one-way call.
+fn put_request<L: Link>(
+    state: &State<L>,
+    request: &Request,
+    id: RequestId,
+    out: &mut BytesMut,
+) -> Option<u64> {
+    let (message, mut order) = (request.body.as_one().map_or(&[][..], Bytes::as_ref), None);
+    let head = |out: &mut BytesMut| {
+        order = state.put_request_head(request, out);
+        if request.body.is_stream() {
+            RequestHead::put_continues(out);
+        }
+        let takes_short_answers = match order {
+            Some(_) => state.credit.announced_bytes().is_some(),
+            None => request.method.may_stream() && state.has_lane_streams(),
+        };
+        if takes_short_answers {
+            RequestHead::put_short_answers(out);
+        }
+    };
     put_frame(out, FrameType::Request, Some(request.codec), id, |out| {
-        wire::put_call(out, |out| _ = state.put_request_head(request, out), message)
+        wire::put_call(out, head, message)
     });
+    order
 }

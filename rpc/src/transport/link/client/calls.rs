@@ -14,6 +14,8 @@
 
 use std::{
     mem,
+    ops::Range,
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
@@ -22,11 +24,13 @@ use bytes::Bytes;
 use super::ids::Ids;
 use crate::{
     message::Status,
-    transport::link::{lane::Outbox, wire::RequestId},
+    transport::link::{
+        lane::{Inbox, Inboxes, Outbox},
+        wire::RequestId,
+    },
 };
 
 /// Answer to a call on a lane. `R` reads the frames of a stream.
-#[derive(Debug)]
 pub(crate) enum Answer<R> {
     /// Payload of a Response frame from the lane. Until the caller decodes the payload, it keeps the buffer of the packets that arrived
     /// with it in memory. That buffer is about as large as the largest response on a lane.
@@ -36,6 +40,10 @@ pub(crate) enum Answer<R> {
     /// Response that is too large for a lane and arrives on its own stream. Contains the rest of the stream and the payload of the first
     /// frame. They are boxed because all other variants are small, and answers are moved twice.
     Stream(Box<(R, Bytes)>),
+    /// The head of a response whose messages follow on the lane, and their inbox.
+    Continued(Box<(Arc<Inbox<R>>, Bytes)>),
+    /// The server has confirmed a one-way call.
+    Confirmed,
     /// Status from an Error frame, or the reason why no answer will arrive.
     Failed(Status),
 }
@@ -55,13 +63,19 @@ pub(crate) struct Calls<R> {
     was_concurrent: bool,
     slots: Vec<Slot<R>>,
     ids: Ids,
+    /// The streams of responses that have begun on the lane, until their bodies are dropped.
+    pub(super) inboxes: Inboxes<R>,
 }
 
 const NO_SLOT: u32 = u32::MAX;
 
+const NO_ORDER: u64 = u64::MAX;
+
 struct Slot<R> {
     /// Number of calls that have used this slot.
     sequence: u64,
+    /// The number of a one-way call, or [`NO_ORDER`].
+    order: u64,
     state: State<R>,
 }
 
@@ -75,7 +89,7 @@ enum State<R> {
 }
 
 impl<R> Calls<R> {
-    pub(super) const fn new(ids: Ids) -> Self {
+    pub(super) fn new(ids: Ids) -> Self {
         Self {
             free: NO_SLOT,
             used: 0,
@@ -83,6 +97,7 @@ impl<R> Calls<R> {
             was_concurrent: false,
             slots: Vec::new(),
             ids,
+            inboxes: Inboxes::default(),
         }
     }
 
@@ -111,8 +126,22 @@ impl<R> Calls<R> {
         if let State::Free(next) = mem::replace(&mut slot.state, State::Waiting(waker)) {
             self.free = next;
         }
-        slot.sequence += 1;
+        (slot.sequence, slot.order) = (slot.sequence + 1, NO_ORDER);
         self.ids.with_slot(slot.sequence, index)
+    }
+
+    /// Records the number by which the server confirms a one-way call.
+    pub(super) fn set_order(&mut self, id: RequestId, order: u64) {
+        self.slots[Ids::slot(id) as usize].order = order;
+    }
+
+    /// Answers the one-way calls with these numbers, and collects the wakers of their callers.
+    pub(super) fn confirm(&mut self, numbers: &Range<u64>, wake: &mut Vec<Waker>) {
+        for index in 0..self.slots.len() {
+            if numbers.contains(&self.slots[index].order) && self.slots[index].is_waiting() {
+                wake.push(self.store(index, Answer::Confirmed));
+            }
+        }
     }
 
     #[cold]
@@ -120,6 +149,7 @@ impl<R> Calls<R> {
         self.free = u32::try_from(self.slots.len()).expect("the limit on calls is far below 2^32");
         self.slots.push(Slot {
             sequence: 0,
+            order: NO_ORDER,
             state: State::Free(NO_SLOT),
         });
     }
@@ -154,7 +184,7 @@ impl<R> Calls<R> {
 
     /// Returns whether the call with this id waits for its answer. The id may come from the peer, so all of it is compared.
     #[inline]
-    fn is_waiting(&self, id: RequestId) -> bool {
+    pub(super) fn is_waiting(&self, id: RequestId) -> bool {
         let index = Ids::slot(id);
         let slot = self.slots.get(index as usize);
         slot.is_some_and(|slot| slot.is_waiting() && self.ids.with_slot(slot.sequence, index) == id)
@@ -194,9 +224,9 @@ impl<R> Calls<R> {
         self.woken > 0
     }
 
-    /// Returns whether a call waits for its answer.
+    /// Returns whether a call waits for its answer, or has a stream of responses.
     pub(super) fn has_waiting(&self) -> bool {
-        self.slots.iter().any(Slot::is_waiting)
+        !self.inboxes.is_empty() || self.slots.iter().any(Slot::is_waiting)
     }
 }
 
@@ -209,13 +239,25 @@ impl<R> Slot<R> {
 /// Fails all calls that wait on a lane.
 pub(super) fn fail_all<R>(lane: &Outbox<Calls<R>>, status: &Status) {
     let mut wake = Vec::new();
-    lane.calls(|calls| {
+    let mut inboxes = lane.calls(|calls| {
         for index in 0..calls.slots.len() {
             if calls.slots[index].is_waiting() {
                 wake.push(calls.store(index, Answer::Failed(status.clone())));
             }
         }
+        Vec::from_iter(
+            calls
+                .inboxes
+                .iter()
+                .map(|(id, inbox)| (*id, Arc::clone(inbox))),
+        )
     });
+    // A simulation must repeat the order.
+    inboxes.sort_unstable_by_key(|(id, _)| *id);
+    for (_, inbox) in inboxes {
+        // A call with a response was accepted.
+        inbox.fail(status.clone().with_accepted());
+    }
     wake.into_iter().for_each(Waker::wake);
 }
 

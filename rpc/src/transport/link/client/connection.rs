@@ -16,7 +16,6 @@ use crate::{
     call::{
         GRACE, Request,
         connection::{Lifecycle, Phase},
-        oneway::Delivery,
     },
     message::{Priority, Result, Status},
     platform::{Instant, spawn},
@@ -300,9 +299,9 @@ impl<L: Link> Connection<L> {
     /// The call is sent without the one-way flag. Only the answer tells whether the server has refused
     /// the call, and when the connection can be closed without aborting the handler.
     pub(super) fn queued(&self, request: &Request) {
-        Delivery::on_sent(request.state.delivery())();
         if let Some(delivery) = request.state.delivery() {
-            delivery.queued(self.0.lanes.runtime.clone());
+            delivery.sent();
+            delivery.queued(self.0.lanes.carrier.clone());
         }
     }
 

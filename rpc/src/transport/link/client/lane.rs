@@ -17,12 +17,16 @@ use super::{
 use crate::{
     call::encoding::{Encoding, listed},
     message::{Codec, Priority, Result, SizeLimits, Status},
-    platform::{spawn, text::OneLine, timeout},
+    platform::{spawn, text::OneLine, timeout, until},
     transport::link::{
         io::{Broken, Link, SendHalf, StreamCode},
-        lane::{Frames, LaneEnd, Outbox, Pump, SharedPump},
+        lane::{Frames, Inbox, LaneEnd, Outbox, Pump, SharedPump},
+        ping::HELLO_ID,
         stream::{FrameReader, ReadError, Side, read_status, set_priority, wire_status},
-        wire::{FrameType, Header, Hello, RequestId, StatusHead, WireError},
+        wire::{
+            Checkpoint, Confirmation, FrameType, Header, Hello, Mark, RequestId, StatusHead,
+            WireError, split_call,
+        },
     },
 };
 
@@ -108,6 +112,7 @@ pub(super) async fn run<L: Link>(
                 wake: Vec::new(),
                 caller: None,
                 yielding: Yielding::default(),
+                has_streams: false,
                 priority,
             };
             let pump = Pump::new(send, reader, Arc::clone(&lane.outbox), responses);
@@ -165,7 +170,39 @@ pub(super) struct Responses<L: Link> {
     /// Call whose caller runs the pump at this moment. Its response does not wake the caller.
     caller: Option<RequestId>,
     yielding: Yielding,
+    /// Whether a stream of responses has ever begun on the lane.
+    has_streams: bool,
     priority: Priority,
+}
+
+impl<L: Link> Responses<L> {
+    /// Creates the inbox of a response whose messages follow on the lane. Returns false for any other response.
+    #[inline(never)]
+    fn begin_stream(&mut self, header: Header, payload: &[u8]) -> bool {
+        let (Ok((head, _)), Some(codec)) = (split_call(payload), header.codec) else {
+            return false;
+        };
+        if !Mark::Continues.is_in(head) {
+            return false;
+        }
+        self.has_streams = true;
+        let inbox = Inbox::new(Side::Client, codec, None);
+        let answer =
+            Answer::Continued(Box::new((Arc::clone(&inbox), Bytes::copy_from_slice(head))));
+        self.outbox.calls(|calls| {
+            if let Ok(caller) = calls.complete(header.id, answer) {
+                calls.inboxes.insert(header.id, inbox);
+                self.wake
+                    .extend((self.caller != Some(header.id)).then_some(caller));
+            }
+        });
+        self.state.on_inbox.notify_waiters();
+        true
+    }
+
+    fn inbox(&self, id: RequestId) -> Option<Arc<Inbox<FrameReader<L::Recv>>>> {
+        self.outbox.calls(|calls| calls.inboxes.get(&id).cloned())
+    }
 }
 
 impl<L: Link> Frames for Responses<L> {
@@ -181,6 +218,8 @@ impl<L: Link> Frames for Responses<L> {
         buffer: &Bytes,
     ) -> Result<(), ReadError> {
         match header.kind {
+            FrameType::Response
+                if payload.first() != Some(&0) && self.begin_stream(header, payload) => {}
             FrameType::Response => {
                 let payload = buffer.slice_ref(payload);
                 let answer = match header.codec {
@@ -194,7 +233,26 @@ impl<L: Link> Frames for Responses<L> {
                 // A status that cannot be decoded fails its call, not the lane.
                 let status = StatusHead::decode(payload);
                 let status = status.unwrap_or_else(|error| wire_status(Side::Client, &error));
-                self.arrived.push((header.id, Answer::Failed(status)));
+                match self.inbox(header.id) {
+                    Some(inbox) => inbox.fail(status),
+                    None => self.arrived.push((header.id, Answer::Failed(status))),
+                }
+            }
+            FrameType::StreamData | FrameType::StreamEnd if self.has_streams => {
+                // The call may have been cancelled.
+                if let Some(inbox) = self.inbox(header.id) {
+                    inbox.on_frame(header, payload)?;
+                }
+            }
+            FrameType::Pong if header.id == Confirmation::ID => {
+                let Confirmation(numbers) = Confirmation::decode(payload)?;
+                self.outbox
+                    .calls(|calls| calls.confirm(&numbers, &mut self.wake));
+            }
+            FrameType::Pong if header.id != HELLO_ID && !payload.is_empty() => {
+                self.state
+                    .credit
+                    .on_pong(header.id, Checkpoint::decode(payload)?.position);
             }
             FrameType::Pong => {
                 self.state.liveness.on_pong(header.id);
@@ -224,6 +282,8 @@ impl<L: Link> Frames for Responses<L> {
                     self.wake.extend(caller.filter(|_| self.caller != Some(id)));
                 }
             });
+        }
+        if !self.wake.is_empty() {
             self.wake.drain(..).for_each(Waker::wake);
         }
     }
@@ -238,7 +298,8 @@ impl<L: Link> Frames for Responses<L> {
     }
 }
 
-/// Accepts the streams that the server opens. Each carries the response to a call on a lane that is too large for the lane.
+/// Accepts the streams that the server opens. Each carries the response to a call on a lane that is too large for the lane, or
+/// the rest of such a response.
 pub(super) async fn accept_large_responses<L: Link>(
     state: Arc<State<L>>,
     _reading: ReadingTask<L>,
@@ -270,6 +331,35 @@ async fn read_large_response<L: Link>(state: &State<L>, recv: L::Recv) -> Result
                     }
                     Err(unclaimed) => answer = unclaimed,
                 }
+            }
+            Ok(())
+        }
+        Some((header, head)) if header.kind == FrameType::StreamEnd && Mark::Moved.is_in(&head) => {
+            reader.allow_data();
+            // The stream can overtake the beginning of its response.
+            let begun = until(&state.on_inbox, || {
+                let find = |calls: &mut Calls<_>| {
+                    (
+                        calls.inboxes.get(&header.id).cloned(),
+                        calls.is_waiting(header.id),
+                    )
+                };
+                let mut found = state
+                    .outboxes()
+                    .into_iter()
+                    .map(|outbox| outbox.calls(find));
+                match found.find(|(inbox, is_waiting)| inbox.is_some() || *is_waiting) {
+                    Some((None, _)) => None,
+                    found => Some(found.and_then(|(inbox, _)| inbox)),
+                }
+            });
+            let inbox = tokio::select! {
+                biased;
+                inbox = begun => inbox,
+                _ = state.lifecycle.closed() => None,
+            };
+            if let Some(inbox) = inbox {
+                inbox.continue_with(reader);
             }
             Ok(())
         }

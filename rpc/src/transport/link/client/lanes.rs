@@ -13,6 +13,7 @@ use super::{
     state::{ReadingTask, State},
 };
 use crate::{
+    call::oneway::Carrier,
     message::Priority,
     platform::{Handle, lock},
     transport::link::{io::Link, lane::Wake, ping::put_client_hello},
@@ -22,7 +23,8 @@ use crate::{
 pub(super) struct Lanes<L: Link> {
     pub(super) state: Arc<State<L>>,
     /// Runtime on which the connection was opened. The tasks of lanes run there, regardless of the runtime of a caller.
-    pub(super) runtime: Handle,
+    runtime: Handle,
+    pub(super) carrier: Carrier,
     by_priority: [PriorityLanes<L>; Priority::ALL.len()],
     /// Number of lanes over which the calls of one priority are spread. Never zero.
     spread: AtomicUsize,
@@ -52,6 +54,7 @@ impl<L: Link> Lanes<L> {
         Self {
             state,
             runtime: Handle::current(),
+            carrier: Carrier::new(Handle::current()),
             by_priority: Default::default(),
             spread: AtomicUsize::new(1),
         }
@@ -98,7 +101,12 @@ impl<L: Link> Lanes<L> {
         lane.outbox.put(Wake::Now, |out| {
             put_client_hello(
                 priority,
-                self.state.offer(),
+                self.state.offer().zip(
+                    self.state
+                        .duplex
+                        .as_ref()
+                        .map(|it| it.served.credit_bytes()),
+                ),
                 is_withdrawal,
                 self.state
                     .credential

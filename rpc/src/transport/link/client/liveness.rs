@@ -44,7 +44,7 @@ impl LivenessConfig {
     #[cfg(feature = "iroh")]
     pub(crate) fn keep_alive(&self) -> Duration {
         self.interval.min(self.timeout / 4).clamp(
-            crate::transport::link::io::KEEP_ALIVE,
+            crate::transport::link::pulse::KEEP_ALIVE,
             Duration::from_secs(5),
         )
     }

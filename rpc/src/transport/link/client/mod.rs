@@ -1,6 +1,6 @@
 //! The client's side of a connection.
 //!
-//! [`Connection`] is a `Dispatch`. It sends small unary calls on lanes and all other calls on their own streams.
+//! [`Connection`] is a `Dispatch`. It sends small calls and the beginnings of streams on lanes, and all else on streams of their own.
 
 mod call;
 mod calls;
@@ -8,6 +8,7 @@ mod connection;
 mod duplex;
 mod ids;
 mod lane;
+mod lane_stream;
 mod lanes;
 mod liveness;
 mod monitor;

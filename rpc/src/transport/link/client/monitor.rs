@@ -16,10 +16,11 @@ use crate::{
     message::{Priority, Status},
     platform::{self, Instant, sleep, timeout},
     transport::link::{
-        io::{CloseCode, KEEP_ALIVE, Link, Packets},
+        io::{CloseCode, Link},
         lane::Wake,
         limits::MAX_LANES,
         ping::{KEEP_ALIVE_ID, ping_id, put_ping},
+        pulse::{KEEP_ALIVE, Packets},
         silence,
     },
 };
@@ -35,9 +36,6 @@ const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 
 /// Rate of lost packets, per thousand, at which calls are spread over several lanes.
 const LOSSY_PERMILLE: u64 = 2;
-
-/// Mean size of packets below which the path has room. A sender that waits for the path fills its packets.
-const SMALL_PACKET_BYTES: u64 = 800;
 
 /// Number of intervals for which each interval with losses prolongs the spreading of calls.
 const SPREAD_INTERVALS: u32 = 3;
@@ -59,7 +57,7 @@ pub(super) fn spawn<L: Link>(lanes: Arc<Lanes<L>>) {
 /// Monitors the calls of a server to its client. The server itself detects a client that has failed.
 async fn run_reverse<L: Link>(_guard: impl Send, lanes: Arc<Lanes<L>>) {
     let state = &lanes.state;
-    let (mut packets, mut spreading) = (traffic(state), Spreading::default());
+    let (mut packets, mut spreading) = (state.link.packets(), Spreading::default());
     let mut paths = publish_paths(state);
     let broken = loop {
         select! {
@@ -179,7 +177,7 @@ async fn restarted<L: Link>(link: &L, mut calls_wait: watch::Receiver<bool>) {
 /// Sends pings while calls are in flight, until the server fails to answer one.
 async fn ping<L: Link>(lanes: &Lanes<L>) -> Status {
     let state = &lanes.state;
-    let mut packets = traffic(state);
+    let mut packets = state.link.packets();
     let (mut spreading, mut last_ping) = (Spreading::default(), Instant::now());
     loop {
         let acknowledged = state.link.acknowledged();
@@ -268,25 +266,14 @@ async fn wait_for_pong<L: Link>(
     Some(waited)
 }
 
-fn traffic<L: Link>(state: &State<L>) -> (Packets, u64) {
-    (state.link.packets(), state.link.payload_bytes().0)
-}
-
-/// Spreads calls over several lanes while the path loses packets, and reports a path that is not full.
+/// Spreads calls over several lanes while the path loses packets.
 ///
 /// A lost packet blocks all later data of its stream until it is sent again. With several lanes it blocks only a part of the calls.
-fn adapt_to_path<L: Link>(
-    lanes: &Lanes<L>,
-    before: &mut (Packets, u64),
-    spreading: &mut Spreading,
-) {
-    let (now, sent_bytes) = traffic(&lanes.state);
-    let (before, bytes_before) = mem::replace(before, (now, sent_bytes));
+fn adapt_to_path<L: Link>(lanes: &Lanes<L>, before: &mut Packets, spreading: &mut Spreading) {
+    let now = lanes.state.link.packets();
+    let before = mem::replace(before, now);
     let sent = now.sent.saturating_sub(before.sent);
     let lost = now.lost.saturating_sub(before.lost);
-    if (1..sent * SMALL_PACKET_BYTES).contains(&sent_bytes.saturating_sub(bytes_before)) {
-        lanes.state.budget.path_has_room();
-    }
     let is_lossy = lost > 0 && lost * 1000 >= sent * LOSSY_PERMILLE;
     let is_spread = spreading.update(is_lossy, lanes.state.liveness.config.interval);
     lanes.set_spread(if is_spread { MAX_LANES } else { 1 });

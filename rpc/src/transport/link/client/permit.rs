@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::SemaphorePermit;
+
 use super::{duplex::STALL_TIMEOUT, state::State};
 use crate::{
     call::Method,
@@ -15,6 +17,7 @@ use crate::{
     transport::link::{
         io::Link,
         lane::Wake,
+        limits::{MAX_CREDIT_BYTES, ONEWAY_SHARES},
         ping::{KEEP_ALIVE_ID, put_ping},
     },
 };
@@ -23,7 +26,25 @@ use crate::{
 const RESERVE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Permission for one call to be in flight. Dropping the permit lets another call begin.
-pub(super) struct Permit<'a, L: Link>(&'a Arc<State<L>>, Share);
+pub(super) struct Permit<'a, L: Link>(&'a Arc<State<L>>, Share, OnewayShares);
+
+/// The part that a call takes of what one-way calls may have in flight. Other calls take none.
+#[derive(Clone, Copy, Default)]
+pub(super) struct OnewayShares(u32);
+
+impl OnewayShares {
+    /// Returns the shares of a one-way call that has these bytes on its lane.
+    ///
+    /// Such calls wait in the server for their predecessors. They get three quarters of the places, so that other calls go on, and their
+    /// messages get the server's credit.
+    pub(super) fn of<L: Link>(state: &State<L>, lane_bytes: usize) -> Self {
+        let (all, places) = (u64::from(ONEWAY_SHARES), state.places.limit() as u64);
+        let credit_bytes = state.credit.announced_bytes().unwrap_or(MAX_CREDIT_BYTES) as u64;
+        let shares =
+            (all / (places - places / 4).max(1)).max(all * lane_bytes as u64 / credit_bytes);
+        Self(shares.min(all) as u32)
+    }
+}
 
 /// Limit under which a permit was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +65,18 @@ impl<'a, L: Link> Permit<'a, L> {
         state: &'a Arc<State<L>>,
         priority: Priority,
         is_small: bool,
+        shares: OnewayShares,
     ) -> Option<Self> {
+        let taken = match shares.0 {
+            0 => None,
+            shares => Some(state.oneway_shares.try_acquire_many(shares).ok()?),
+        };
         let has_place = match priority {
             Priority::Critical => state.places.try_enter_first(),
             _ => state.places.try_enter(),
         };
         if has_place {
-            return Some(Self::new(state, Share::Common));
+            return Some(Self::new(state, Share::Common).with(taken));
         }
         let is_reserved = is_small && state.reserve.try_enter(state.places.limit());
         is_reserved.then(|| Self::new(state, Share::Reserved))
@@ -65,9 +91,10 @@ impl<'a, L: Link> Permit<'a, L> {
         state: &'a Arc<State<L>>,
         is_small: bool,
         is_nested: bool,
+        shares: OnewayShares,
     ) -> Result<Self> {
         let Some(duplex) = &state.duplex else {
-            return Self::wait(state, is_small).await;
+            return Self::wait(state, is_small, shares).await;
         };
         let ping = || {
             for lane in state
@@ -81,7 +108,7 @@ impl<'a, L: Link> Permit<'a, L> {
         };
         let permit = tokio::select! {
             biased;
-            permit = Self::wait(state, is_small) => permit?,
+            permit = Self::wait(state, is_small, shares) => permit?,
             Ok(()) = duplex.nested.enter(), if is_nested => Self::new(state, Share::Nested),
             () = duplex.stalled(is_nested, &state.link, ping) => return Err(deadlock_status(state)),
         };
@@ -91,7 +118,12 @@ impl<'a, L: Link> Permit<'a, L> {
         Ok(permit)
     }
 
-    async fn wait(state: &'a Arc<State<L>>, is_small: bool) -> Result<Self> {
+    async fn wait(state: &'a Arc<State<L>>, is_small: bool, shares: OnewayShares) -> Result<Self> {
+        // The semaphore is closed only together with the places.
+        let taken = match shares.0 {
+            0 => None,
+            shares => state.oneway_shares.acquire_many(shares).await.ok(),
+        };
         let mut entered = pin!(state.places.enter());
         let is_reserved = async {
             while !state.reserve.try_enter(state.places.limit()) {
@@ -101,7 +133,7 @@ impl<'a, L: Link> Permit<'a, L> {
         tokio::select! {
             biased;
             entered = &mut entered => match entered {
-                Ok(()) => Ok(Self::new(state, Share::Common)),
+                Ok(()) => Ok(Self::new(state, Share::Common).with(taken)),
                 Err(_) => Err(state.closed_status().with_not_accepted()),
             },
             () = is_reserved, if is_small => Ok(Self::new(state, Share::Reserved)),
@@ -110,37 +142,51 @@ impl<'a, L: Link> Permit<'a, L> {
 
     fn new(state: &'a Arc<State<L>>, place: Share) -> Self {
         state.liveness.on_call();
-        Self(state, place)
+        Self(state, place, OnewayShares::default())
+    }
+
+    #[inline]
+    fn with(mut self, shares: Option<SemaphorePermit<'_>>) -> Self {
+        if let Some(shares) = shares {
+            self.2 = OnewayShares(shares.num_permits() as u32);
+            shares.forget();
+        }
+        self
+    }
+
+    /// Records that a stream holds the place.
+    pub(super) fn count_as_stream(&mut self) {
+        if self.1 == Share::Common {
+            self.1 = Share::Stream;
+            self.0.reserve.stream_begins();
+        }
     }
 
     /// Converts the permit for a stream, which can outlive the future of its call.
-    pub(super) fn into_owned(self) -> OwnedPermit<L> {
-        let (state, mut place) = (Arc::clone(self.0), self.1);
+    pub(super) fn into_owned(mut self) -> OwnedPermit<L> {
+        self.count_as_stream();
+        let owned = OwnedPermit(Arc::clone(self.0), self.1, self.2);
         mem::forget(self);
-        if place == Share::Common {
-            place = Share::Stream;
-            state.reserve.stream_begins();
-        }
-        OwnedPermit(state, place)
+        owned
     }
 }
 
 impl<L: Link> Drop for Permit<'_, L> {
     fn drop(&mut self) {
-        release(self.0, self.1);
+        release(self.0, self.1, self.2);
     }
 }
 
 /// [`Permit`] without a borrow.
-pub(super) struct OwnedPermit<L: Link>(Arc<State<L>>, Share);
+pub(super) struct OwnedPermit<L: Link>(Arc<State<L>>, Share, OnewayShares);
 
 impl<L: Link> Drop for OwnedPermit<L> {
     fn drop(&mut self) {
-        release(&self.0, self.1);
+        release(&self.0, self.1, self.2);
     }
 }
 
-fn release<L: Link>(state: &State<L>, place: Share) {
+fn release<L: Link>(state: &State<L>, place: Share, shares: OnewayShares) {
     match place {
         Share::Common => state.places.leave(),
         Share::Stream => {
@@ -149,6 +195,9 @@ fn release<L: Link>(state: &State<L>, place: Share) {
         }
         Share::Reserved => state.reserve.leave(),
         Share::Nested => state.duplex.iter().for_each(|it| it.nested.leave()),
+    }
+    if shares.0 > 0 {
+        state.oneway_shares.add_permits(shares.0 as usize);
     }
     if let Some(duplex) = &state.duplex
         && !state.is_busy()

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex, OnceLock, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -11,7 +11,7 @@ use std::{
 use bytes::BytesMut;
 use crossbeam_utils::CachePadded;
 use futures_util::FutureExt as _;
-use tokio::sync::watch;
+use tokio::sync::{Notify, Semaphore, watch};
 
 use super::{
     calls::{Calls, fail_all},
@@ -30,9 +30,10 @@ use crate::{
     server::admission::CallLimiter,
     transport::link::{
         budget::Budget,
+        credit::Credit,
         io::{Broken, CloseCode, Link, REFUSED_CODE, UNKNOWN_PEER_CODE},
         lane::Outbox,
-        limits::CALLS_BEFORE_HELLO,
+        limits::{CALLS_BEFORE_HELLO, MAX_LANES_PER_CONNECTION, ONEWAY_SHARES},
         services::{RemoteServices, Services},
         silence::while_heard,
         stream::{FrameReader, ReadError, Side, read_status, wire_status},
@@ -61,6 +62,13 @@ pub(super) struct State<L: Link> {
     /// Outboxes of all lanes that can still have calls, including lanes that have ended.
     outboxes: Mutex<Vec<Weak<LaneOutbox<L>>>>,
     pub(super) budget: Budget,
+    pub(super) credit: Arc<Credit>,
+    pub(super) oneway_shares: Semaphore,
+    /// Whether the server's hello lets streams begin on lanes.
+    has_lane_streams: AtomicBool,
+    has_many_lanes: AtomicBool,
+    /// Notified when a stream of responses has begun on a lane.
+    pub(super) on_inbox: Notify,
     pub(super) places: CachePadded<CallLimiter>,
     pub(super) reserve: Reserve,
     pub(super) duplex: Option<Box<Duplex>>,
@@ -80,15 +88,16 @@ pub(super) struct State<L: Link> {
 
 impl<L: Link> State<L> {
     pub(super) fn new(link: L, config: LivenessConfig, duplex: Option<Box<Duplex>>) -> Self {
-        let caller = duplex
+        let memory = duplex
             .as_ref()
-            .map(|duplex| Arc::clone(&duplex.served.caller));
+            .map(|duplex| Arc::clone(duplex.served.caller.memory()));
         Self {
-            // The streams in this budget carry the responses to calls of this side.
-            budget: Budget::new(link.spare_streams(), caller, {
-                let link = link.clone();
-                move |streams| link.make_room(streams)
-            }),
+            budget: Budget::of_client(link.clone(), memory),
+            credit: Credit::new(link.stream_window_bytes()),
+            oneway_shares: Semaphore::new(ONEWAY_SHARES as usize),
+            has_lane_streams: AtomicBool::new(false),
+            has_many_lanes: AtomicBool::new(false),
+            on_inbox: Notify::new(),
             link,
             ids: IdSource::new(),
             orders: Default::default(),
@@ -127,7 +136,15 @@ impl<L: Link> State<L> {
         let mut outboxes = lock(&self.outboxes);
         outboxes.retain(|outbox| outbox.strong_count() > 0);
         outboxes.push(Arc::downgrade(&outbox));
+        self.has_many_lanes
+            .store(outboxes.len() > MAX_LANES_PER_CONNECTION / 4, Relaxed);
         outbox
+    }
+
+    /// Returns whether a stream begins on a lane. It keeps that lane open, so a connection with many lanes would reach their limit.
+    #[inline]
+    pub(super) fn has_lane_streams(&self) -> bool {
+        self.has_lane_streams.load(Relaxed) && !self.has_many_lanes.load(Relaxed)
     }
 
     /// Returns the outboxes of all lanes that can have calls.
@@ -170,11 +187,16 @@ impl<L: Link> State<L> {
         if request.state.is_for_another() {
             RequestHead::put_forwarded(out);
         }
-        let next = || self.orders[usize::from(request.priority.number())].fetch_add(1, Relaxed);
-        request
-            .is_oneway()
-            .then(next)
-            .inspect(|it| RequestHead::put_order(*it, out))
+        request.is_oneway().then(|| {
+            let number = self.orders[usize::from(request.priority.number())].fetch_add(1, Relaxed);
+            RequestHead::put_order(number, out);
+            if request.state.is_for_another()
+                && let Some(delivery) = request.state.delivery()
+            {
+                RequestHead::put_line(delivery.origin, out);
+            }
+            number
+        })
     }
 
     /// Handles a hello of the server: the first one, or a later one that announces a shutdown.
@@ -184,6 +206,10 @@ impl<L: Link> State<L> {
                 .enter(Phase::Draining(self.draining_status()));
         }
         let max_calls = hello.max_calls.clamp(1, 1 << 20) as usize;
+        if hello.credit_bytes > 0 {
+            self.credit.announce(hello.credit_bytes);
+            self.has_lane_streams.store(hello.has_lane_streams, Relaxed);
+        }
         if self
             .services
             .set(RemoteServices::new(hello.services, hello.service_ids))
@@ -301,6 +327,7 @@ impl<L: Link> State<L> {
         let is_first = self.lifecycle.enter(Phase::Closed(status));
         if is_first {
             self.places.close();
+            self.oneway_shares.close();
             self.liveness.on_call();
         }
         is_first

@@ -1,7 +1,8 @@
-//! Calls on their own stream: calls that stream messages, and calls with a large request.
+//! Calls on their own stream: calls with a large request, and streams that cannot begin on a lane.
 
 use std::{
     error::Error as _,
+    future::pending,
     mem::{self, DropGuard},
     pin::pin,
     sync::Arc,
@@ -16,6 +17,7 @@ use crate::{
     message::{Codec, Metadata, Priority, Result, Status},
     platform::spawn,
     transport::link::{
+        credit::StreamCredit,
         io::{Broken, Link, SendHalf, StreamCode},
         lane::Wake,
         stream::{
@@ -26,8 +28,8 @@ use crate::{
     },
 };
 
-/// Maximum size of a single request that its caller writes. It needs no budget, and fits the window of a stream that nobody reads.
-const SMALL_REQUEST_BYTES: usize = 4 * 1024;
+/// Maximum size of a single request that its caller writes. It needs no credit, and fits the window of a stream that nobody reads.
+const SMALL_REQUEST_BYTES: usize = 4000;
 
 /// Opens a bidirectional stream for a call, sends the request and returns when the server has begun its response.
 ///
@@ -46,6 +48,7 @@ pub(super) async fn call<L: Link>(
     set_priority(&mut send, request.priority);
     let (id, mut number) = (state.ids.for_stream(), None);
     let mut writer = CallWriter::new(send, id, request.codec, state.budget.clone());
+    writer.credit = Some(StreamCredit::new(&state.credit, id));
     writer.put(FrameType::Request, |out| {
         number = state.put_request_head(&request, out);
     });
@@ -84,12 +87,12 @@ pub(super) async fn call<L: Link>(
     if request.state.keeps_sending() {
         // The call keeps its place on the connection until both halves have ended.
         let held = Arc::new((connection.clone(), permit));
-        let sender = spawn_sender(writer, body, Arc::clone(&held));
+        let sender = spawn_sender(writer, body, Some(Arc::clone(&held)));
         return answer(connection, reader, codec, held)
             .await
             .inspect(|_| _ = DropGuard::dismiss(sender));
     }
-    let sender = spawn_sender(writer, body, ());
+    let sender = spawn_sender(writer, body, None::<()>);
     answer(connection, reader, codec, (permit, sender)).await
 }
 
@@ -140,9 +143,23 @@ pub(super) fn response<L: Link>(
 ) -> Result<Response> {
     let head = ResponseHead::decode_within(head, reader.sizes)
         .map_err(|error| wire_status(Side::Client, &error))?;
-    let mut body = Body::stream(RecvBody::new(reader, Side::Client, codec, false, guards));
-    // If the connection ends, the messages end with its reason, which a stream of QUIC does not know.
+    let body = Body::stream(RecvBody::new(reader, Side::Client, codec, false, guards));
+    Ok(Response {
+        metadata: head.metadata,
+        body: explain_loss(body, connection, ()),
+    })
+}
+
+/// Lets the messages end with the reason why the connection has ended, which a stream of QUIC does not know. The body keeps `guards`.
+pub(super) fn explain_loss<L: Link>(
+    mut body: Body,
+    connection: Connection<L>,
+    guards: impl Send + 'static,
+) -> Body {
+    let held = (guards, connection);
     body.observe(move |part| {
+        let both = &held;
+        let (_, connection) = both;
         if let Err(status) = part
             && let Some(lost @ Broken::Lost(_)) =
                 status.source().and_then(|source| source.downcast_ref())
@@ -150,10 +167,7 @@ pub(super) fn response<L: Link>(
             *status = connection.state().broken_status(lost).with_accepted();
         }
     });
-    Ok(Response {
-        metadata: head.metadata,
-        body,
-    })
+    body
 }
 
 /// Reads the status of a response that has announced its failure.
@@ -165,14 +179,14 @@ pub(super) async fn failure(response: Result<Response>) -> Result<Response> {
     ))
 }
 
-/// Spawns the task that sends the messages of a request. Dropping the guard aborts the task.
+/// Spawns the task that sends the messages of a request. Dropping the guard aborts the task. A task that outlives the
+/// response keeps the call in `held`.
 fn spawn_sender<S: SendHalf, H: Send + 'static>(
     mut writer: CallWriter<S>,
     body: Body,
-    held: H,
+    held: Option<H>,
 ) -> DropGuard<AbortHandle, impl FnOnce(AbortHandle) + use<S, H>> {
     let task = spawn(async move {
-        let _held = held;
         let mut delivered = pin!(writer.stopped());
         let written = tokio::select! {
             biased;
@@ -181,13 +195,17 @@ fn spawn_sender<S: SendHalf, H: Send + 'static>(
         };
         match written {
             Ok(()) => delivered.await,
-            Err(error) => writer.reset(code_of(&error)),
+            Err(error) => return writer.reset(code_of(&error)),
+        }
+        // The handler may not have read the requests yet, so they keep their credit until the call ends.
+        if writer.credit.is_some() && held.is_none() {
+            pending().await
         }
     });
     DropGuard::new(task.abort_handle(), |task| task.abort())
 }
 
-async fn write_request<S: SendHalf>(
+pub(super) async fn write_request<S: SendHalf>(
     writer: &mut CallWriter<S>,
     body: Body,
 ) -> Result<(), WriteError> {
@@ -195,6 +213,7 @@ async fn write_request<S: SendHalf>(
     writer.put_end(&Metadata::new());
     writer.flush().await?;
     writer.finish();
+    writer.credit.take_if(|credit| !credit.is_confirmed());
     Ok(())
 }
 

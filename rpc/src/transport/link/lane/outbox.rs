@@ -45,6 +45,8 @@ struct Queue<T> {
     calls: T,
     /// Waker of the pump's task while the pump waits for frames.
     pump: Option<Waker>,
+    /// Position of the part of the queue that [`Outbox::put_or_amend`] may still change.
+    amendable: Option<usize>,
 }
 
 /// Returns the part of a queue that its `Budget` counts before the queue is taken. All callers share that counter, so it changes in steps.
@@ -83,6 +85,7 @@ impl<T> Outbox<T> {
                 bytes: BytesMut::new(),
                 calls,
                 pump: None,
+                amendable: None,
             }),
             queued_bytes: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
@@ -156,6 +159,21 @@ impl<T> Outbox<T> {
         }
     }
 
+    /// Same as [`put`](Self::put), for a frame that can be merged with the previous one of its kind. `fill` gets the position that it
+    /// has returned last, unless the pump has taken that frame.
+    pub(crate) fn put_or_amend(
+        &self,
+        wake: Wake,
+        fill: impl FnOnce(&mut BytesMut, Option<usize>) -> usize,
+    ) {
+        let mut queue = self.lock();
+        if !self.is_closed() {
+            let (before, amendable) = (queue.bytes.len(), queue.amendable);
+            queue.amendable = Some(fill(&mut queue.bytes, amendable));
+            self.on_queued(&mut queue, before, wake);
+        }
+    }
+
     /// Lends the calls of the lane to `access`, under the lock of the queue.
     pub(crate) fn calls<R>(&self, access: impl FnOnce(&mut T) -> R) -> R {
         access(&mut self.lock().calls)
@@ -219,6 +237,7 @@ impl<T> Outbox<T> {
         }
         let was_full = queue.bytes.len() >= MAX_LANE_QUEUE_BYTES;
         let bytes = queue.bytes.split().freeze();
+        queue.amendable = None;
         self.queued_bytes.store(0, Ordering::Relaxed);
         let (min, max) = BUFFER_BYTES.into_inner();
         let capacity = (BUFFERED_QUEUES * bytes.len()).clamp(min, max);

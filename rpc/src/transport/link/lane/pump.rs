@@ -106,10 +106,11 @@ pub(crate) struct Pump<S, R, F: Frames> {
 impl<S: SendHalf, R: RecvHalf, F: Frames> Pump<S, R, F> {
     pub(crate) fn new(
         send: S,
-        reader: FrameReader<R>,
+        mut reader: FrameReader<R>,
         outbox: Arc<Outbox<F::Calls>>,
         frames: F,
     ) -> Self {
+        reader.is_lane = true;
         Self {
             send,
             reader,

@@ -21,7 +21,7 @@ use crate::{
         peers::Session,
     },
     transport::link::{
-        limits::DEFAULT_MAX_CALLS,
+        limits::{DEFAULT_MAX_CALLS, MAX_CREDIT_BYTES},
         wire::{RequestId, WireError},
     },
 };
@@ -64,6 +64,11 @@ impl ServedPeer {
             on_own_calls_ended: Notify::new(),
             session: OnceLock::new(),
         })
+    }
+
+    /// Returns the bytes of requests that the peer may send before handlers read them.
+    pub(in crate::transport::link) fn credit_bytes(&self) -> usize {
+        (self.caller.memory().total().limit_bytes() / 4).clamp(1, MAX_CREDIT_BYTES)
     }
 
     /// Returns the only peer of a server, which has the default total of memory and no further limits.

@@ -1,36 +1,35 @@
 //! Serves a lane. A [`Schedule`] decides on which task each call begins.
 
 use std::{
+    collections::BTreeMap,
     future::poll_fn,
-    mem,
-    pin::{Pin, pin},
+    mem::{self, DropGuard},
+    pin::pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::Abortable;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
 use super::{
-    state::{ActiveCall, State, deadline},
-    stream::{sleep_past, write_late},
+    reply::{Form, Reply, put_result},
+    state::{Admitted, LaneOutbox, State, deadline},
+    stream::put_status,
 };
 use crate::{
-    call::{Body, Dispatch, Response, observe},
-    message::{Codec, Priority, Result, SizeLimits, Status, limits::MAX_HEAD_BYTES},
-    platform::{Instant, spawn, timeout},
-    server::{Execution, Order, Schedule, Started, too_many_trailers},
+    call::{Body, BoxFuture, Dispatch, Request, Subscribed, observe, oneway::Line},
+    message::{Codec, Priority, SizeLimits, Status},
+    platform::{spawn, timeout},
+    server::{Order, Schedule, Started},
     transport::link::{
-        budget::unread_exceeded,
         io::{Broken, Link, SendHalf, StreamCode},
-        lane::{Frames, LaneEnd, Outbox, Pump, Wake},
-        limits::{HEAD_ROOM_BYTES, MAX_LANE_QUEUE_BYTES},
+        lane::{Frames, Inbox, Inboxes, LaneBody, LaneEnd, Outbox, Pump, Wake},
+        limits::MAX_LANE_QUEUE_BYTES,
         ping::{HELLO_ID, put_pong},
-        stream::{CallWriter, FrameReader, ReadError, put_frame, set_priority},
-        wire::{
-            self, FrameType, Header, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
-        },
+        stream::{FrameReader, ReadError, Side, set_priority},
+        wire::{self, FrameType, Header, RequestHead, RequestId, WireError},
     },
 };
 
@@ -47,7 +46,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
 ) {
     let mut send = ResetOnDrop::new(send);
     set_priority(&mut send, priority);
-    let outbox = Outbox::new(state.budget.clone(), ());
+    let outbox = Outbox::new(state.budget.clone(), Inboxes::default());
     if let Err(error) = state.add_lane(&outbox) {
         return state.break_protocol(&error);
     }
@@ -58,10 +57,20 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         state: Arc::clone(&state),
         outbox: Arc::clone(&outbox),
         responses: BytesMut::new(),
+        oneway_calls: Vec::new(),
+        has_uploads: false,
         held: None,
         schedule: Schedule::new(Order::BeforeAll),
         priority,
     };
+    let _uploads = DropGuard::new(Arc::clone(&outbox), |outbox| {
+        // Sorted, because a simulation must repeat the order.
+        for inbox in BTreeMap::from_iter(outbox.calls(mem::take)).into_values() {
+            inbox.fail(Status::cancelled(
+                "the client has ended the lane of the call",
+            ));
+        }
+    });
     let mut pump = Pump::new(send, reader, outbox, requests);
     match pump.run().await {
         LaneEnd::Finished => {
@@ -136,9 +145,13 @@ impl<S: SendHalf> Drop for ResetOnDrop<S> {
 /// Handles the frames that a client sends on a lane.
 struct Requests<L: Link, D> {
     state: Arc<State<L, D>>,
-    outbox: Arc<Outbox>,
+    outbox: Arc<LaneOutbox<L>>,
     /// Responses of handlers that did not wait. They are queued together.
     responses: BytesMut,
+    /// The one-way calls that were just read. They share a task.
+    oneway_calls: Vec<BoxFuture<'static, ()>>,
+    /// Whether a stream of requests has ever begun on the lane.
+    has_uploads: bool,
     schedule: Schedule,
     /// A request for which the calls that have not begun may still make room.
     held: Option<(Header, Codec, Vec<u8>)>,
@@ -146,7 +159,7 @@ struct Requests<L: Link, D> {
 }
 
 impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
-    type Calls = ();
+    type Calls = Inboxes<FrameReader<L::Recv>>;
 
     /// Returns false while too many responses are queued, because the client does not read them. No more requests are read then.
     fn ready(&mut self) -> bool {
@@ -176,6 +189,7 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
     }
 
     fn on_pause(&mut self) {
+        self.start_oneway_calls();
         self.schedule.end_batch();
         if !self.responses.is_empty() {
             self.outbox
@@ -190,10 +204,20 @@ impl<L: Link, D: Dispatch> Frames for Requests<L, D> {
             (FrameType::Error, _) => {
                 self.state.calls.cancel(header.id);
                 if let Ok(number) = payload.try_into() {
-                    drop(
-                        self.state
-                            .join_sequence(self.priority, u64::from_be_bytes(number)),
-                    );
+                    drop(self.state.join_sequence(
+                        self.priority,
+                        Line::default(),
+                        u64::from_be_bytes(number),
+                    ));
+                }
+            }
+            (FrameType::StreamData | FrameType::StreamEnd, _) if self.has_uploads => {
+                // The call may have ended.
+                if let Some(inbox) = self
+                    .outbox
+                    .calls(|inboxes| inboxes.get(&header.id).cloned())
+                {
+                    inbox.on_frame(header, payload)?;
                 }
             }
             (FrameType::Ping, _) if header.id != HELLO_ID => {
@@ -226,10 +250,8 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
         let (head, message) = wire::split_call(payload)?;
         let head = RequestHead::decode_within(head, self.state.sizes)?;
         let method = self.state.method(&head)?;
-        let admitted = match self
-            .state
-            .admit(calls, (&method, &head), head.order, message.len())
-        {
+        self.has_uploads |= head.continues;
+        let mut admitted = match self.state.admit(calls, (&method, &head), message.len()) {
             Ok(admitted) => admitted,
             Err(status) => {
                 if header.oneway {
@@ -240,226 +262,135 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 return Ok(());
             }
         };
-        let (target, rank) = ((method, deadline(&head)), admitted.call.rank);
+        let is_in_turn =
+            head.order.is_some() && !method.descriptor().is_some_and(|it| it.concurrent);
+        let form = match head.order {
+            _ if header.oneway => Form::Nothing,
+            _ if !head.takes_short_answers => Form::Response,
+            Some(number) => Form::Confirmation(number),
+            None => Form::Stream(
+                method
+                    .descriptor()
+                    .is_some_and(|it| it.shape.server_streams())
+                    .then(Subscribed::default),
+            ),
+        };
+        let (target, rank, is_upload) = (
+            (method, deadline(&head)),
+            admitted.call.rank,
+            head.continues,
+        );
         // The message is copied: a reference would keep the whole received packet in memory for as long as the message.
         let body = Body::one(Bytes::copy_from_slice(message));
-        let request = self.state.request(target, head, codec, body);
+        let mut request = self.state.request(target, head, codec, body);
+        if is_upload {
+            self.begin_upload(id, &mut request, &mut admitted);
+        }
+        if let Form::Stream(Some(subscribed)) = &form {
+            let streams = &mut request.state.rare_mut().streams;
+            (streams.subscribed, streams.holds_head) = (Some(subscribed.clone()), true);
+        }
+        if !is_in_turn {
+            self.start_oneway_calls();
+        }
         let (state, deadline, priority) = (&self.state, request.deadline, self.priority);
-        let reply = || {
+        let reply = |form| {
             Ok::<_, WireError>(Reply {
                 active: state.begin(id, rank, true)?,
                 outbox: Arc::clone(&self.outbox),
                 codec,
                 priority,
                 deadline,
-                is_wanted: !header.oneway,
+                form,
+                is_upload,
+                is_in_turn,
             })
         };
+        let on_other_task = |reply: Reply<L, D>, request, admitted| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                let call = reply.active.state.call(request, admitted);
+                reply.run(pin!(reply.send(call))).await;
+            })
+        };
+        if is_in_turn {
+            self.oneway_calls
+                .push(on_other_task(reply(form)?, request, admitted));
+            return Ok(());
+        }
         let is_inline = || state.dispatch.terminal().is_inline(request.method.path());
         let is_oneway = header.oneway || request.is_oneway();
         if let Some(turn) = self.schedule.next(is_oneway, is_inline) {
-            let reply = reply()?;
-            let call = async move {
-                let call = reply.active.state.call(request, admitted);
-                reply.run(pin!(reply.send(call))).await;
-            };
-            self.schedule.start(turn, Box::pin(call));
+            self.schedule
+                .start(turn, on_other_task(reply(form)?, request, admitted));
             return Ok(());
         }
         match state.call(request, admitted).start() {
-            Started::Waits(call) => reply()?.spawn(|reply| async move { reply.send(call).await }),
+            Started::Waits(call) => {
+                reply(form)?.spawn(|reply| async move { reply.send(call).await })
+            }
+            Started::Done(result) if is_upload => {
+                reply(form)?.spawn(|reply| async move { reply.answer(result).await })
+            }
             Started::Done(_) if header.oneway => {}
             Started::Done(result) => {
                 if let Some(large) = put_result(&mut self.responses, id, codec, state.sizes, result)
                 {
-                    reply()?.spawn(|reply| async move { send_large(&reply, large).await });
+                    reply(form)?.spawn(|reply| async move { reply.answer(large).await });
                 }
             }
         }
         Ok(())
     }
-}
 
-/// The way back to the client, for a call that does not end on the task of its lane.
-struct Reply<L: Link, D: Dispatch> {
-    active: ActiveCall<L, D>,
-    outbox: Arc<Outbox>,
-    codec: Codec,
-    priority: Priority,
-    deadline: Option<Instant>,
-    is_wanted: bool,
-}
-
-impl<L: Link, D: Dispatch> Reply<L, D> {
-    /// Runs a new call. A cancellation ends the call only after its first poll, as it would on the task of the lane.
-    async fn run(&self, mut call: Pin<&mut impl Future<Output = ()>>) {
-        if poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx)))
-            .await
-            .is_ready()
-        {
-            return;
-        }
-        // The call has registered this task, and needs no further poll until the task is woken.
-        let mut is_woken = false;
-        let rest = poll_fn(|cx| {
-            if mem::replace(&mut is_woken, true) {
-                call.as_mut().poll(cx)
-            } else {
-                Poll::Pending
-            }
-        });
-        let _ = Abortable::new(rest, self.active.on_wait()).await;
+    /// Lets a call read its requests from the frames that follow.
+    #[inline(never)]
+    fn begin_upload(&self, id: RequestId, request: &mut Request, admitted: &mut Admitted) {
+        let memory = &mut admitted.call.memory;
+        let mut intake = memory.intake(request.method.descriptor());
+        memory.keep(&mut intake);
+        let inbox = Inbox::new(Side::Server, request.codec, Some(intake));
+        request.body = Body::stream(LaneBody::new(Arc::clone(&inbox), self.state.sizes));
+        self.outbox.calls(|inboxes| inboxes.insert(id, inbox));
+        self.state.on_inbox.notify_waiters();
     }
 
-    /// Continues a call that has begun on the task of the lane.
-    fn spawn<F: Future<Output = ()> + Send + 'static>(self, rest: impl FnOnce(Self) -> F) {
-        let cancelled = self.active.on_wait();
-        spawn(Abortable::new(rest(self), cancelled));
-    }
-
-    async fn send(&self, call: Execution) {
-        let mut result = call.await;
-        if !self.is_wanted {
+    #[inline]
+    fn start_oneway_calls(&mut self) {
+        if self.oneway_calls.is_empty() {
             return;
         }
-        let (state, outbox) = (&self.active.state, &self.outbox);
-        if outbox.is_full() && !outbox.is_closed() {
-            // Boxed, because few calls have to wait.
-            Box::pin(wait_for_room(state, outbox, &mut result)).await;
+        let mut calls = Box::pin(run_together(
+            mem::take(&mut self.oneway_calls),
+            Arc::clone(&self.outbox),
+        ));
+        match self.schedule.next(true, || false) {
+            Some(turn) => self.schedule.start(turn, calls),
+            // The task polls the calls again, and registers its own waker.
+            None if calls.as_mut().now_or_never().is_none() => _ = spawn(calls),
+            None => {}
         }
-        let mut large = None;
-        // With other calls in flight, their responses can share the write.
-        let wake = if state.calls.estimate() > 1 {
-            Wake::Last
+    }
+}
+
+/// Runs one-way calls in their order, and wakes the pump once for all that end together.
+async fn run_together<T>(calls: Vec<BoxFuture<'static, ()>>, outbox: Arc<Outbox<T>>) {
+    let mut waiting = FuturesUnordered::new();
+    let mut calls = calls.into_iter();
+    poll_fn(|cx| {
+        waiting.extend(
+            calls
+                .by_ref()
+                .filter_map(|mut call| call.as_mut().poll(cx).is_pending().then_some(call)),
+        );
+        while let Poll::Ready(Some(())) = waiting.poll_next_unpin(cx) {}
+        if outbox.queued_bytes() > 0 {
+            outbox.wake();
+        }
+        if waiting.is_empty() {
+            Poll::Ready(())
         } else {
-            Wake::Now
-        };
-        outbox.put(wake, |out| {
-            large = put_result(
-                out,
-                self.active.id(),
-                self.codec,
-                self.active.state.sizes,
-                result,
-            );
-            if large.is_none() {
-                self.active.free_place();
-            }
-        });
-        if let Some(large) = large {
-            // Boxed, because most responses fit into a frame.
-            Box::pin(send_large(self, large)).await;
+            Poll::Pending
         }
-    }
-}
-
-/// Appends the result of a call. Returns the response instead if it does not fit into one frame.
-fn put_result(
-    out: &mut BytesMut,
-    id: RequestId,
-    codec: Codec,
-    sizes: SizeLimits,
-    result: Result<Response>,
-) -> Option<Result<Response>> {
-    let mut response = match result {
-        Ok(response) => response,
-        Err(status) if exceeds_lane(&status, sizes) => {
-            return Some(Err(status));
-        }
-        Err(status) => {
-            put_status(out, id, &status);
-            return None;
-        }
-    };
-    let trailers = response.body.take_trailers();
-    let Some(message) = response.body.as_one() else {
-        response.body = response.body.with_trailers(trailers);
-        return Some(Ok(response));
-    };
-    if !sizes.of_responses().allow(&trailers) {
-        put_status(out, id, &too_many_trailers());
-        return None;
-    }
-    let metadata_bytes = response.metadata.size_bytes() + trailers.size_bytes();
-    if HEAD_ROOM_BYTES + metadata_bytes + message.len() > MAX_HEAD_BYTES {
-        response.body = response.body.with_trailers(trailers);
-        return Some(Ok(response));
-    }
-    let head = |out: &mut BytesMut| ResponseHead::encode(&response.metadata, &trailers, out);
-    put_frame(out, FrameType::Response, Some(codec), id, |out| {
-        wire::put_call(out, head, message);
-    });
-    None
-}
-
-/// Returns whether a status has long details or needs the raised limits, for which only a stream has room.
-fn exceeds_lane(status: &Status, sizes: SizeLimits) -> bool {
-    StatusHead::has_long_details(status, sizes)
-        || sizes.metadata_bytes() > SizeLimits::new().metadata_bytes()
-            && !StatusHead::is_small(status)
-}
-
-fn put_status(out: &mut BytesMut, id: RequestId, status: &Status) {
-    put_frame(out, FrameType::Error, None, id, |out| {
-        StatusHead::encode(status, out);
-    });
-}
-
-/// Waits until the lane has room for a result. If the server has no room for a response that waits, the response is replaced with a status.
-async fn wait_for_room<L: Link, D: Dispatch>(
-    state: &State<L, D>,
-    outbox: &Outbox,
-    result: &mut Result<Response>,
-) {
-    let room = async {
-        while outbox.is_full() && !outbox.is_closed() {
-            outbox.room().await;
-        }
-    };
-    let bytes = result.as_ref().map_or(0, size_bytes);
-    if let Err(exceeded) = state.budget.wait_to_send(bytes, room).await {
-        *result = Err(unread_exceeded(exceeded));
-    }
-}
-
-/// Returns the size of a response with one message. Streams produce their messages only when there is room for them.
-fn size_bytes(response: &Response) -> usize {
-    response.body.as_one().map_or(0, Bytes::len)
-}
-
-/// Sends a response that is too large for the lane, or that is a stream, on its own one-way stream.
-async fn send_large<L: Link, D: Dispatch>(reply: &Reply<L, D>, result: Result<Response>) {
-    let (active, state) = (&reply.active, &reply.active.state);
-    let stream = state.link.open_uni();
-    let exceeded = match state
-        .budget
-        .wait_to_send(result.as_ref().map_or(0, size_bytes), stream)
-        .await
-    {
-        Ok((Ok(mut send), _charge)) => {
-            set_priority(&mut send, reply.priority);
-            let mut writer = CallWriter::new(send, active.id(), reply.codec, state.budget.clone());
-            writer.sizes = state.sizes;
-            // Resolves when the client cancels the call, or when it has acknowledged the complete response.
-            let mut stopped = pin!(writer.stopped());
-            tokio::select! {
-                biased;
-                is_written = write_late(&mut writer, result) => if is_written {
-                    return stopped.await;
-                },
-                () = &mut stopped => {}
-                () = sleep_past(reply.deadline) => {}
-            }
-            writer.unsent_and_exceeded()
-        }
-        Ok((Err(_), _)) => None,
-        Err(exceeded) => Some(exceeded),
-    };
-    // The client knows nothing about the stream of the response yet, so it needs an answer on the lane.
-    if let Some(exceeded) = exceeded {
-        let status = unread_exceeded(exceeded);
-        reply
-            .outbox
-            .put(Wake::Now, |out| put_status(out, active.id(), &status));
-    }
+    })
+    .await;
 }

@@ -2,11 +2,11 @@
 
 mod calls;
 mod lane;
+mod reply;
 mod serve;
 mod state;
 mod stream;
 mod unread;
-mod uploads;
 
 pub use calls::Limits;
 pub(crate) use calls::ServedPeer;

@@ -33,7 +33,7 @@ use crate::{
         silence,
         stream::{FrameReader, ReadError},
         ticket::FirstStream,
-        wire::{FrameType, Header, Hello, WireError},
+        wire::{FrameType, Header, Hello, Mark, WireError},
     },
 };
 
@@ -260,7 +260,7 @@ fn log_end<L: Link>(link: &L, broken: &Broken) {
     tracing::debug!(peer = %link.peer(), reason = %OneLine(&broken), "the connection ended");
 }
 
-/// Serves a bidirectional stream. Its first frame decides whether it is a lane or a single call.
+/// Serves a bidirectional stream. Its first frame decides whether it is a lane, a call, or the rest of a call.
 async fn serve_stream<L: Link, D: Dispatch>(
     state: Arc<State<L, D>>,
     mut send: L::Send,
@@ -292,6 +292,11 @@ async fn serve_stream<L: Link, D: Dispatch>(
                     }
                     Err(error) => ReadError::Wire(error),
                 }
+            }
+            FrameType::StreamEnd if Mark::Moved.is_in(&payload) => {
+                drop(payload);
+                state.on_first_frame(None);
+                return Box::pin(stream::serve_moved(state, send, reader, header.id)).await;
             }
             _ => ReadError::Wire(WireError::Unexpected("first frame of a stream")),
         },

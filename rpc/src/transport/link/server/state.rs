@@ -1,14 +1,17 @@
 //! State of a server's connection, shared by the tasks of its streams.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, OnceLock, Weak,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use crate::{
     call::{
-        Body, CallMemory, Dispatch, Encoding, Method, Request, encoding,
-        oneway::{STALLED_AFTER, Sequencer, SlotGuard},
+        Body, BoxFuture, CallMemory, Dispatch, Encoding, Method, Request, encoding,
+        oneway::{Line, STALLED_AFTER, Sequencer, SlotGuard},
     },
     message::{Codec, Priority, SizeLimits, Status, agreement::Claim},
     platform::{Instant, lock, text::OneLine},
@@ -22,12 +25,13 @@ use crate::{
         budget::Budget,
         compression,
         io::{CloseCode, Link},
-        lane::{Outbox, Wake},
-        limits::{MAX_LANES_PER_CONNECTION, MAX_UNREAD_STREAMS},
+        lane::{Inboxes, Outbox, Wake},
+        limits::MAX_LANES_PER_CONNECTION,
         ping::{HELLO_ID, put_pong},
         services::Services,
         silence::while_heard,
-        wire::{self, Hello, MethodRef, RequestHead, RequestId, WireError},
+        stream::{FrameReader, Pongs, Upload, put_frame},
+        wire::{self, Checkpoint, FrameType, Hello, MethodRef, RequestHead, RequestId, WireError},
     },
 };
 use futures_util::future::AbortRegistration;
@@ -36,7 +40,6 @@ use tokio::sync::{Notify, SetOnce};
 use super::{
     calls::{Calls, Limits, ServedPeer},
     unread::Unread,
-    uploads::Uploads,
 };
 
 /// Direction of the calls on a connection.
@@ -55,6 +58,9 @@ pub(crate) enum Direction {
     Reverse(Arc<SetOnce<CloseCode>>),
 }
 
+/// Send queue of a lane, and the streams of requests that arrive on it.
+pub(super) type LaneOutbox<L> = Outbox<Inboxes<FrameReader<<L as Link>::Recv>>>;
+
 /// State of one connection.
 pub(super) struct State<L: Link, D> {
     pub(super) link: L,
@@ -63,14 +69,15 @@ pub(super) struct State<L: Link, D> {
     pub(super) sizes: SizeLimits,
     pub(super) budget: Budget,
     pub(super) calls: Calls,
-    pub(super) uploads: Uploads,
-    pub(super) unread: Unread,
+    unread: Unread,
+    /// Notified when a stream of requests has begun on a lane.
+    pub(super) on_inbox: Notify,
     /// The one-way calls of each priority.
     sequencers: [OnceLock<Sequencer>; Priority::ALL.len()],
     services: Services,
     direction: Mutex<Direction>,
     /// Send queues of the lanes that are open.
-    lanes: Mutex<Vec<Weak<Outbox>>>,
+    lanes: Mutex<Vec<Weak<LaneOutbox<L>>>>,
     has_announced_drain: AtomicBool,
     is_draining: AtomicBool,
     is_drained: AtomicBool,
@@ -89,10 +96,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
         peer: Arc<ServedPeer>,
     ) -> Self {
         Self {
-            budget: Budget::of_server(Arc::clone(&peer.caller), {
-                let link = link.clone();
-                move |streams| link.make_room(streams.min(MAX_UNREAD_STREAMS))
-            }),
+            budget: Budget::of_server(link.clone(), Arc::clone(peer.caller.memory())),
             link,
             sizes: dispatch.terminal().size_limits(),
             dispatch,
@@ -101,7 +105,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             services,
             direction: Mutex::new(direction),
             lanes: Mutex::default(),
-            uploads: Uploads::new(),
+            on_inbox: Notify::new(),
             unread: Unread::default(),
             sequencers: Default::default(),
             has_announced_drain: AtomicBool::new(false),
@@ -129,17 +133,13 @@ impl<L: Link, D: Dispatch> State<L, D> {
         guard: SlotGuard,
     ) -> Execution {
         request.state.rare_mut().oneway.slot = Some(Arc::clone(&guard.0));
-        let link = self.link.clone();
+        let method = request.method.clone();
+        let link = guard.0.first_gap().map(|_| self.link.clone());
         self.call_now(request, memory).wrap(async move |mut call| {
-            let (SlotGuard(slot), mut awaited) = (&guard, None);
-            // The head of a call never arrives if its stream was reset early. The client usually reports that.
-            while let gap @ Some(_) = slot.first_gap() {
-                if std::mem::replace(&mut awaited, gap) == gap {
-                    slot.skip_gaps();
-                }
-                Box::pin(while_heard(&link, STALLED_AFTER, slot.no_gaps())).await;
+            if let Some(link) = link {
+                Box::pin(close_gaps(&link, &guard)).await;
             }
-            slot.in_order(std::pin::Pin::new(&mut call)).await
+            guard.run(method.path(), Pin::new(&mut call)).await
         })
     }
 
@@ -166,10 +166,21 @@ impl<L: Link, D: Dispatch> State<L, D> {
         })
     }
 
-    pub(super) fn join_sequence(&self, priority: Priority, number: u64) -> Option<SlotGuard> {
+    pub(super) fn join_sequence(
+        &self,
+        priority: Priority,
+        line: Line,
+        number: u64,
+    ) -> Option<SlotGuard> {
         self.sequencers[usize::from(priority.number())]
             .get_or_init(Sequencer::default)
-            .join_at(number)
+            .join_at(line, number)
+    }
+
+    /// Counts what waits in the stream of a call, and answers its Pings.
+    pub(super) fn add_upload(self: &Arc<Self>, is_critical: bool) -> Arc<Upload> {
+        let (server, memory) = (Arc::downgrade(self), self.calls.peer.caller.memory());
+        self.unread.add(server, &self.budget, memory, is_critical)
     }
 
     pub(super) fn direction(&self) -> MutexGuard<'_, Direction> {
@@ -259,6 +270,9 @@ impl<L: Link, D: Dispatch> State<L, D> {
             max_metadata_bytes: (max_metadata_bytes > SizeLimits::new().metadata_bytes())
                 .then_some(max_metadata_bytes),
             encodings,
+            credit_bytes: self.calls.peer.credit_bytes(),
+            // A stream that has moved in both directions would need two of the limited streams of HTTP/2.
+            has_lane_streams: !L::IS_BYTE_STREAM,
             ..self.hello_without_services()
         }
     }
@@ -281,15 +295,14 @@ impl<L: Link, D: Dispatch> State<L, D> {
         &self,
         calls: usize,
         (method, head): (&Method, &RequestHead<'_>),
-        order: Option<u64>,
         message_bytes: usize,
     ) -> Result<Admitted, Status> {
         // A refused call joins its sequence too, so that it leaves no gap.
         let join = |number| {
-            self.join_sequence(head.priority, number)
+            self.join_sequence(head.priority, Line::new(method.path(), head.line), number)
                 .ok_or_else(overtaken)
         };
-        let guard = order.map(join).transpose()?;
+        let guard = head.order.map(join).transpose()?;
         let is_taken = match &guard {
             Some(SlotGuard(slot)) => slot.take(|| self.is_draining()),
             None => !self.is_draining(),
@@ -328,7 +341,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     ///
     /// # Errors
     /// The connection has [`MAX_LANES_PER_CONNECTION`] lanes already.
-    pub(super) fn add_lane(&self, outbox: &Arc<Outbox>) -> Result<(), WireError> {
+    pub(super) fn add_lane(&self, outbox: &Arc<LaneOutbox<L>>) -> Result<(), WireError> {
         let mut lanes = lock(&self.lanes);
         lanes.retain(|lane| lane.strong_count() > 0);
         if lanes.len() >= MAX_LANES_PER_CONNECTION {
@@ -341,7 +354,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
     }
 
     /// Returns the send queues of all open lanes.
-    pub(super) fn lanes(&self) -> Vec<Arc<Outbox>> {
+    pub(super) fn lanes(&self) -> Vec<Arc<LaneOutbox<L>>> {
         lock(&self.lanes).iter().filter_map(Weak::upgrade).collect()
     }
 
@@ -409,6 +422,35 @@ impl<L: Link, D: Dispatch> State<L, D> {
     }
 }
 
+impl<L: Link, D: Dispatch> Pongs for State<L, D> {
+    fn pong(&self, id: RequestId, checkpoint: Checkpoint) -> BoxFuture<'static, ()> {
+        // The client is the least likely to have given up its newest lane.
+        let lane = self.lanes().into_iter().rfind(|lane| !lane.is_closed());
+        Box::pin(async move {
+            if let Some(lane) = lane {
+                lane.room().await;
+                lane.put(Wake::Now, |out| {
+                    put_frame(out, FrameType::Pong, None, id, |out| checkpoint.encode(out))
+                });
+            }
+        })
+    }
+}
+
+/// Waits until the earlier one-way calls have arrived. The head of a call never arrives if its stream was reset early. The client usually
+/// reports that, and otherwise the call is given up.
+async fn close_gaps(link: &impl Link, SlotGuard(slot): &SlotGuard) {
+    slot.gap_other_than(None).await;
+    while let gap @ Some(_) = slot.first_gap() {
+        if while_heard(link, STALLED_AFTER, slot.gap_other_than(gap))
+            .await
+            .is_none()
+        {
+            slot.skip_gaps();
+        }
+    }
+}
+
 #[cold]
 fn overtaken() -> Status {
     Status::aborted("the one-way call was dropped, because later calls had stopped waiting for it")
@@ -448,6 +490,17 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
             .on_wait(self.id, || self.state.wake_lanes())
     }
 
+    /// Ends the call before the guard is dropped.
+    #[inline]
+    pub(super) fn end(&self) {
+        // A lane that is woken must find the place free.
+        self.permit.release();
+        if self.state.calls.end(self.id, self.serial) {
+            self.state.wake_lanes();
+        }
+        self.state.end_lanes_if_drained();
+    }
+
     /// Frees the place of the peer, which may call again as soon as it has the response.
     pub(super) fn free_place(&self) {
         self.permit.release();
@@ -456,11 +509,6 @@ impl<L: Link, D: Dispatch> ActiveCall<L, D> {
 
 impl<L: Link, D: Dispatch> Drop for ActiveCall<L, D> {
     fn drop(&mut self) {
-        // A lane that is woken must find the place free.
-        self.permit.release();
-        if self.state.calls.end(self.id, self.serial) {
-            self.state.wake_lanes();
-        }
-        self.state.end_lanes_if_drained();
+        self.end();
     }
 }

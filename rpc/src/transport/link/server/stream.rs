@@ -9,19 +9,22 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::OptionFuture;
 
 use super::state::{State, deadline};
 use crate::{
     call::{Body, Dispatch, Response, Subscribed, observe},
     message::{Metadata, Status},
-    platform::{Instant, sleep_until, wake_worker},
+    platform::{Instant, sleep_until, until, wake_worker},
     server::too_many_trailers,
     transport::link::{
         io::{Link, SendHalf, StreamCode},
-        stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, set_priority},
-        wire::{FrameType, Header, RequestHead, ResponseHead, WireError},
+        lane::Wake,
+        stream::{CallWriter, FrameReader, RecvBody, Side, WriteError, put_frame, set_priority},
+        wire::{
+            FrameType, Header, Mark, RequestHead, RequestId, ResponseHead, StatusHead, WireError,
+        },
     },
 };
 
@@ -42,7 +45,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         }
         let method = state.method(&head)?;
         // Checked first, so that the call itself does not count.
-        let active = match state.admit(state.calls.len(), (&method, &head), head.order, 0) {
+        let active = match state.admit(state.calls.len(), (&method, &head), 0) {
             Ok(admitted) => Ok((state.begin(header.id, admitted.call.rank, false)?, admitted)),
             // A refused call takes no place from others while its client reads the status.
             Err(status) => Err(status),
@@ -78,13 +81,7 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
     admitted.call.memory.keep(&mut intake);
     let shape = request.method.descriptor().map(|it| it.shape);
     let single = shape.is_some_and(|it| !it.client_streams());
-    let (link, budget, caller) = (&state.link, &state.budget, &state.calls.peer.caller);
-    let upload = state
-        .unread
-        .add(link, budget, caller.memory(), admitted.call.is_critical);
-    if !single {
-        state.uploads.add(&upload, link, budget, caller);
-    }
+    let upload = state.add_upload(admitted.call.is_critical);
     (reader.intake, reader.upload) = (Some(intake), Some(Arc::clone(&upload)));
     let evicted = || upload.evicted.wait();
     request.body = Body::stream(RecvBody::new(reader, Side::Server, codec, single, ()));
@@ -140,15 +137,64 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
             _ = evicted(), if is_answered => {}
         }
     };
+    unless_overdue(&state, subscribed.as_ref(), sent, || drop(active)).await;
+}
+
+/// Sends a response, unless its subscriber holds up the shutdown.
+pub(super) async fn unless_overdue<L: Link, D: Dispatch>(
+    state: &State<L, D>,
+    subscribed: Option<&Subscribed>,
+    sent: impl Future<Output = ()>,
+    end_call: impl FnOnce(),
+) {
     select! {
         () = sent => {}
-        Some(()) = OptionFuture::from(subscribed.as_ref().map(Subscribed::overdue)) => {
-            drop(active);
+        Some(()) = OptionFuture::from(subscribed.map(Subscribed::overdue)) => {
+            end_call();
             // The client may not even have the head of the response.
             state.on_lost_responses();
             state.on_cut.notify_one();
         }
     }
+}
+
+/// Passes the stream to which the requests of a call have moved to the reader of these requests.
+pub(super) async fn serve_moved<L: Link, D: Dispatch>(
+    state: Arc<State<L, D>>,
+    mut send: L::Send,
+    mut reader: FrameReader<L::Recv>,
+    id: RequestId,
+) {
+    // The client keeps the stream until its call has ended.
+    let mut stopped = pin!(send.stopped());
+    // The stream can overtake the beginning of its call.
+    let begun = until(&state.on_inbox, || {
+        let mut lanes = state.lanes().into_iter();
+        lanes.find_map(|lane| Some((lane.calls(|inboxes| inboxes.get(&id).cloned())?, lane)))
+    });
+    let (inbox, lane) = select! {
+        begun = begun => begun,
+        () = &mut stopped => return,
+    };
+    let upload = state.add_upload(inbox.is_critical());
+    reader.allow_data();
+    reader.upload = Some(Arc::clone(&upload));
+    inbox.continue_with(reader);
+    drop(inbox);
+    select! {
+        () = stopped => {}
+        () = upload.ended() => {}
+        status = upload.evicted.wait() => {
+            state.calls.cancel(id);
+            lane.put(Wake::Now, |out| put_status(out, id, status));
+        }
+    }
+}
+
+pub(super) fn put_status(out: &mut BytesMut, id: RequestId, status: &Status) {
+    put_frame(out, FrameType::Error, None, id, |out| {
+        StatusHead::encode(status, out);
+    });
 }
 
 /// Sleeps until [`STATUS_TIMEOUT`] after the deadline, or forever without a deadline.
@@ -171,6 +217,11 @@ async fn write_response<S: SendHalf>(writer: &mut CallWriter<S>, response: Respo
     writer.put(FrameType::Response, |out| {
         ResponseHead::encode(&metadata, &Metadata::new(), out);
     });
+    write_body(writer, body).await
+}
+
+/// Same as [`write_response`], after the first frame of the stream.
+pub(super) async fn write_body<S: SendHalf>(writer: &mut CallWriter<S>, body: Body) -> bool {
     let status = match writer.write_body(body).await {
         Ok(trailers) if writer.sizes.of_responses().allow(&trailers) => {
             writer.put_end(&trailers);
@@ -192,7 +243,7 @@ pub(super) async fn write_late<S: SendHalf>(
     match result {
         Ok(response) => write_response(writer, response).await,
         Err(status) => {
-            writer.put(FrameType::Response, ResponseHead::announce_failure);
+            writer.put(FrameType::Response, |out| Mark::Fails.put(out));
             write_status(writer, &status.with_accepted()).await
         }
     }

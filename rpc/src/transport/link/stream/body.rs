@@ -15,14 +15,14 @@ use super::{
     requeue::Requeue,
 };
 use crate::{
-    call::{Amount, Batch, BodyStream, Part},
+    call::{Amount, Batch, BodyStream, BoxFuture, Part},
     message::{
         Codec, MAX_MESSAGE_BYTES, METADATA_ADVICE, Metadata, Result, SizeLimits, Status,
         length_prefix::only_message, message_advice,
     },
     transport::link::{
-        io::{Broken, RecvHalf, StreamCode, UNREAD_CODE},
-        wire::{FrameType, Header, ResponseHead, StatusHead, WireError},
+        io::{Broken, RecvHalf, StreamCode},
+        wire::{Checkpoint, FrameType, Header, ResponseHead, StatusHead, WireError},
     },
 };
 
@@ -45,6 +45,8 @@ pub(crate) struct RecvBody<R: RecvHalf> {
     single: bool,
     /// The status that has ended the call, while its details are arriving.
     failed: Option<Status>,
+    /// The size of the next message and the answer to the Ping that has announced it, until that answer is queued.
+    pong: Option<(usize, BoxFuture<'static, ()>)>,
     ended: bool,
     /// Guards that must live as long as the call, such as the permit of the call.
     _keep: Box<dyn Any + Send>,
@@ -71,6 +73,7 @@ impl<R: RecvHalf> RecvBody<R> {
             trailers: Metadata::new(),
             single,
             failed: None,
+            pong: None,
             ended: false,
             _keep: Box::new(keep),
         }
@@ -87,6 +90,13 @@ impl<R: RecvHalf> RecvBody<R> {
                 return Poll::Ready(Some(Ok(taken)));
             }
             ready!(self.requeue.poll(cx));
+            if let Some((next_bytes, pong)) = &mut self.pong {
+                if let Some(intake) = &mut self.reader.intake {
+                    ready!(intake.poll_place(cx, *next_bytes));
+                }
+                ready!(pong.as_mut().poll(cx));
+                self.pong = None;
+            }
             break match ready!(self.reader.poll_frame(cx)) {
                 Ok(Some((header, payload))) => match self.on_frame(header, payload) {
                     Ok(Some(())) => continue,
@@ -159,9 +169,8 @@ impl<R: RecvHalf> RecvBody<R> {
                     Batch::received(payload).map_err(|e| wire_status(self.side, &e.into()))?;
                 if !self.single {
                     self.requeue = Requeue::after(self.batch.as_many().map_or(0, Bytes::len));
-                    self.reader.release();
                 } else if !self.batch.is_empty() {
-                    // The share of the budget covers this one message, so a second message must not be received.
+                    // The call has memory for this one message.
                     self.reader.refuse_data();
                 }
                 Ok(Some(()))
@@ -172,6 +181,16 @@ impl<R: RecvHalf> RecvBody<R> {
                     .map_err(|e| wire_status(self.side, &e))?;
                 self.trailers = head.trailers;
                 Ok(None)
+            }
+            FrameType::Ping if let Some(upload) = &self.reader.upload => {
+                let checkpoint =
+                    Checkpoint::decode(&payload).map_err(|e| wire_status(self.side, &e))?;
+                let pong = upload
+                    .server
+                    .upgrade()
+                    .map(|server| server.pong(header.id, checkpoint));
+                self.pong = pong.map(|pong| (checkpoint.next_bytes, pong));
+                Ok(Some(()))
             }
             FrameType::Error if self.side == Side::Client => self.on_status(&payload).map(Some),
             _ => Err(wire_status(
@@ -245,8 +264,9 @@ pub(crate) fn wire_status(side: Side, error: &WireError) -> Status {
 fn broken_status(side: Side, broken: &Broken) -> Status {
     match (side, broken) {
         (Side::Server, Broken::Stream(_)) => Status::cancelled("the client cancelled the call"),
-        (Side::Client, Broken::Stream(UNREAD_CODE)) => Status::resource_exhausted(
-            "the server discarded the response, because too much data was unread (`GrpcServer::max_unread_bytes`)",
+        (Side::Client, Broken::Stream(code)) if *code == StreamCode::Unread as u64 => Status::resource_exhausted(
+            "the server discarded the response, because this client read nothing while the server had no room \
+             (`IrohServer::max_unread_bytes`, `GrpcServer::max_unread_bytes`)",
         ),
         (Side::Client, Broken::Stream(code)) => Status::unavailable(format!(
             "the server ended the call's stream with code {code}{}",
@@ -262,7 +282,7 @@ const fn cause_of(code: u64) -> &'static str {
     if code == StreamCode::Protocol as u64 {
         ": its first frame was malformed, or did not arrive in time (`Limits::first_frame`)"
     } else if code == StreamCode::Cancelled as u64 {
-        ": the deadline has passed, the server shuts down, or too much data was unread (`IrohServer::max_unread_bytes`)"
+        ": the deadline has passed, or the server shuts down"
     } else {
         ""
     }

@@ -8,5 +8,5 @@ mod writer;
 
 pub(super) use body::{RecvBody, Side, read_status, wire_status};
 pub(super) use reader::{FrameReader, ReadError};
-pub(super) use upload::Upload;
+pub(super) use upload::{Pongs, Upload};
 pub(super) use writer::{CallWriter, WriteError, put_frame, set_priority};

@@ -5,22 +5,20 @@ use std::{
     fmt,
     future::poll_fn,
     mem::{self, ManuallyDrop},
-    pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::upload::Upload;
 use crate::{
-    call::{BoxFuture, Intake},
+    call::Intake,
     message::{SizeLimits, Status},
     transport::link::{
         budget::{Budget, OpenStream},
         io::{Broken, RecvHalf, StreamCode},
-        limits::UNCOUNTED_BYTES,
+        limits::LANE_CREDIT_BYTES,
         wire::{FrameType, Header, WireError, append_part, limits::HEADER_BYTES, next_capacity},
     },
 };
@@ -39,13 +37,11 @@ pub(crate) struct FrameReader<R> {
     payload: Option<(Header, Vec<u8>)>,
     /// Set while StreamData frames are allowed. Otherwise their header alone is an error, and none of their payload is stored.
     data_stream: Option<OpenStream>,
+    /// Whether the stream is a lane, whose small StreamData frames are always allowed.
+    pub(crate) is_lane: bool,
     budget: Budget,
     /// Bytes of the partly received payload that are counted in the budget.
     counted_bytes: usize,
-    /// Pending request for `permit`.
-    waiting: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
-    /// Share of the budget of a large payload.
-    permit: Option<OwnedSemaphorePermit>,
     /// Charges the payloads to the memory of the server.
     pub(crate) intake: Option<Intake>,
     /// Set when `intake` has refused the partly received payload.
@@ -93,17 +89,15 @@ impl From<WireError> for ReadError {
 
 impl<R: RecvHalf> FrameReader<R> {
     pub(crate) fn new(half: R, budget: Budget) -> Self {
-        budget.readers().fetch_add(1, Relaxed);
         Self {
             half,
             chunks: VecDeque::new(),
             header: PartialHeader::default(),
             payload: None,
             data_stream: None,
+            is_lane: false,
             budget,
             counted_bytes: 0,
-            waiting: None,
-            permit: None,
             intake: None,
             refusal: None,
             ended: false,
@@ -133,13 +127,6 @@ impl<R: RecvHalf> FrameReader<R> {
     /// Refuses further StreamData frames.
     pub(crate) fn refuse_data(&mut self) {
         self.data_stream = None;
-    }
-
-    /// Returns the budget share of the last large payload.
-    ///
-    /// The payload now belongs to the reader's user, who may keep it for any length of time. That must not block other payloads.
-    pub(crate) fn release(&mut self) {
-        self.permit = None;
     }
 
     /// Reads the next frame. Returns `None` if the stream ended between two frames.
@@ -198,7 +185,10 @@ impl<R: RecvHalf> FrameReader<R> {
             let Some(header) = self.take_header()? else {
                 return Ok(None);
             };
-            if header.kind == FrameType::StreamData && self.data_stream.is_none() {
+            if header.kind == FrameType::StreamData
+                && self.data_stream.is_none()
+                && !self.is_of_lane(header)
+            {
                 return Err(WireError::Unexpected("StreamData frame"));
             }
             // Most frames are completely in one chunk. Their payload is not copied.
@@ -227,19 +217,25 @@ impl<R: RecvHalf> FrameReader<R> {
         while self.chunks.front().is_some_and(Bytes::is_empty) {
             self.chunks.pop_front();
         }
-        let Some(chunk) = self.chunks.front_mut() else {
+        let Some(chunk) = self.chunks.front() else {
             return Ok(None);
         };
         let Some((header, rest)) = chunk.split_first_chunk() else {
             return Ok(None);
         };
         let header = Header::decode(header)?;
-        if header.kind == FrameType::StreamData || rest.len() < header.payload_bytes {
+        if header.kind == FrameType::StreamData && !self.is_of_lane(header)
+            || rest.len() < header.payload_bytes
+        {
             return Ok(None);
         }
         let read = read(header, &rest[..header.payload_bytes], chunk);
-        chunk.advance(HEADER_BYTES + header.payload_bytes);
+        self.chunks[0].advance(HEADER_BYTES + header.payload_bytes);
         Ok(Some(read))
+    }
+
+    const fn is_of_lane(&self, data: Header) -> bool {
+        self.is_lane && data.payload_bytes <= LANE_CREDIT_BYTES
     }
 
     /// Returns the bytes that have arrived of an incomplete payload.
@@ -252,19 +248,12 @@ impl<R: RecvHalf> FrameReader<R> {
         self.half.stop(code);
     }
 
-    /// Reads more data from the stream. Waits for the budget first if the data belongs to a large payload.
+    /// Reads more data from the stream. A large request first waits for its place.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
         if let Some((header, _)) = &self.payload
-            && header.payload_bytes > UNCOUNTED_BYTES
-            && header.kind == FrameType::StreamData
-            && self.permit.is_none()
+            && let Some(intake) = &mut self.intake
         {
-            let bytes = header.payload_bytes;
-            let waiting = self
-                .waiting
-                .get_or_insert_with(|| Box::pin(self.budget.clone().inbound(bytes)));
-            self.permit = Some(ready!(Pin::new(waiting).poll(cx)));
-            self.waiting = None;
+            ready!(intake.poll_place(cx, header.payload_bytes));
         }
         // Empty chunks own nothing, but dropping each costs a call. Filled chunks are taken out below, or dropped after an error.
         let mut chunks = ManuallyDrop::new([const { Bytes::new() }; CHUNKS]);
@@ -359,7 +348,6 @@ impl<R: RecvHalf> FrameReader<R> {
 
 impl<R> Drop for FrameReader<R> {
     fn drop(&mut self) {
-        self.budget.readers().fetch_sub(1, Relaxed);
         self.upload.iter().for_each(|it| it.end());
         self.budget.sub(self.counted_bytes);
     }

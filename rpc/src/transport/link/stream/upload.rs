@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, Wake, Waker},
@@ -11,7 +11,17 @@ use std::{
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, SetOnce};
 
-use crate::message::Status;
+use crate::{
+    call::BoxFuture,
+    message::Status,
+    transport::link::wire::{Checkpoint, RequestId},
+};
+
+/// The server of a connection, which answers the Pings in streams of requests on its lanes.
+pub(crate) trait Pongs: Send + Sync {
+    /// Queues the Pong, as soon as a lane has room for it.
+    fn pong(&self, id: RequestId, checkpoint: Checkpoint) -> BoxFuture<'static, ()>;
+}
 
 /// State that the reader of a stream of requests shares with the server.
 pub(crate) struct Upload {
@@ -19,20 +29,24 @@ pub(crate) struct Upload {
     reader: AtomicWaker,
     /// Notified when data may begin to wait.
     on_data: Arc<Notify>,
+    pub(super) server: Weak<dyn Pongs>,
     /// Whether the call may use the reserves.
     pub(crate) is_critical: bool,
     /// Set when the call must end, to make room for others.
     pub(crate) evicted: SetOnce<Status>,
+    ended: SetOnce<()>,
 }
 
 impl Upload {
-    pub(crate) fn new(on_data: Arc<Notify>, is_critical: bool) -> Self {
+    pub(crate) fn new(on_data: Arc<Notify>, server: Weak<dyn Pongs>, is_critical: bool) -> Self {
         Self {
             is_drained: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             on_data,
+            server,
             is_critical,
             evicted: SetOnce::new(),
+            ended: SetOnce::new(),
         }
     }
 
@@ -48,6 +62,12 @@ impl Upload {
 
     pub(super) fn end(&self) {
         self.is_drained.store(true, Relaxed);
+        let _ = self.ended.set(());
+    }
+
+    /// Resolves when the reader needs nothing more of the stream.
+    pub(crate) async fn ended(&self) {
+        self.ended.wait().await;
     }
 
     /// Reads from the stream. New data is noticed even if the reader is never polled again.

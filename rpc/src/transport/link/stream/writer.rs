@@ -1,9 +1,8 @@
 //! Writes the frames of one call to the sending half of its stream.
 
-use std::{future::poll_fn, mem, task::Poll};
+use std::{future::poll_fn, mem, pin::pin, task::Poll, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     call::{Batch, Body, check_size},
@@ -12,18 +11,24 @@ use crate::{
         length_prefix::{length_prefix_bytes, put_length},
         limits,
     },
-    platform::{wake_worker, yield_to_sockets},
-    server::admission::Exceeded,
+    platform::{timeout, wake_worker, yield_to_sockets},
     transport::link::{
-        budget::{Budget, SHORT_TURN_BYTES, unread_exceeded},
+        budget::{Budget, SHORT_TURN_BYTES},
+        credit::{Permission, StreamCredit},
         io::{Broken, SendHalf, StreamCode},
-        limits::UNCOUNTED_BYTES,
-        wire::{FrameType, Header, RequestId, ResponseHead, StatusHead, limits::HEADER_BYTES},
+        wire::{
+            Checkpoint, FrameType, Header, RequestId, ResponseHead, StatusHead,
+            limits::HEADER_BYTES,
+        },
     },
 };
 
 /// Minimum size of messages that are passed to the stream by reference. Smaller messages are copied into a batch.
 const BY_REFERENCE_BYTES: usize = 4 * 1024;
+
+/// Times after which a stream that waits for its handler asks again.
+const FIRST_ASK_INTERVAL: Duration = Duration::from_secs(2);
+const LAST_ASK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Writes the frames of one direction of one call.
 ///
@@ -41,14 +46,10 @@ pub(crate) struct CallWriter<S: SendHalf> {
     budget: Budget,
     /// Bytes that are being written and are counted in the budget.
     counted_bytes: usize,
-    /// Share of the budget of the large message that is being written. `None` after its stream has stalled.
-    permit: Option<OwnedSemaphorePermit>,
-    /// Whether a part of the data was written.
-    has_written: bool,
-    /// Whether the body is a stream of messages.
-    is_stream: bool,
-    /// Set when the server had no room for the unread response.
-    exceeded: Option<Exceeded>,
+    /// Set if the messages are requests.
+    pub(crate) credit: Option<StreamCredit>,
+    /// Set when the response had to make way, because its client did not read it.
+    pub(crate) discarded: Option<Status>,
     finished: bool,
     pub(crate) sizes: SizeLimits,
 }
@@ -79,44 +80,76 @@ impl<S: SendHalf> CallWriter<S> {
             batch: BytesMut::new(),
             budget,
             counted_bytes: 0,
-            permit: None,
-            has_written: false,
-            is_stream: false,
-            exceeded: None,
+            credit: None,
+            discarded: None,
             finished: false,
             sizes: SizeLimits::new(),
         }
     }
 
-    /// Queues a small frame of any type except StreamData. The frame does not wait for the budget.
+    /// Queues a small frame of any type except StreamData.
     pub(crate) fn put(&mut self, kind: FrameType, fill: impl FnOnce(&mut BytesMut)) {
         let codec = kind.has_codec().then_some(self.codec);
         put_frame(&mut self.open, kind, codec, self.id, fill);
     }
 
-    /// Queues one message in its own StreamData frame. A large message waits for the budget first.
-    async fn put_message(&mut self, message: Bytes) -> Result<(), WriteError> {
+    /// Waits until `bytes` of messages may be queued. Returns the checkpoint that must follow them.
+    async fn take_credit(
+        &mut self,
+        bytes: usize,
+        is_single: bool,
+    ) -> Result<Option<Checkpoint>, Broken> {
+        let Some(credit) = &mut self.credit else {
+            return Ok(None);
+        };
+        match credit.take(bytes, is_single).await {
+            Permission::Send => Ok(None),
+            Permission::SendAndPing(checkpoint) => Ok(Some(checkpoint)),
+            // Boxed, because few streams have to ask.
+            Permission::Ask(checkpoint) => Box::pin(self.ask(checkpoint)).await.map(|()| None),
+        }
+    }
+
+    /// Waits until the handler asks for the next message. The Ping is repeated, because the lane of its Pong may be given up.
+    async fn ask(&mut self, checkpoint: Checkpoint) -> Result<(), Broken> {
+        let (mut stopped, mut wait) = (pin!(self.half.stopped()), FIRST_ASK_INTERVAL);
+        loop {
+            self.put_ping(Some(checkpoint));
+            self.flush().await?;
+            let Some(credit) = &mut self.credit else {
+                return Ok(());
+            };
+            tokio::select! {
+                biased;
+                answer = timeout(wait, credit.answered(checkpoint)) => if answer.is_ok() { return Ok(()) },
+                // The next write returns the reason.
+                () = &mut stopped => {
+                    self.credit = None;
+                    return Ok(());
+                }
+            }
+            wait = (wait * 2).min(LAST_ASK_INTERVAL);
+        }
+    }
+
+    fn put_ping(&mut self, checkpoint: Option<Checkpoint>) {
+        if let Some(checkpoint) = checkpoint {
+            self.put_batch();
+            self.put(FrameType::Ping, |out| checkpoint.encode(out));
+        }
+    }
+
+    /// Queues one message in its own StreamData frame.
+    async fn put_message(&mut self, message: Bytes, is_single: bool) -> Result<(), WriteError> {
         check_size(message.len(), self.sizes.message_bytes(), "the call")
             .map_err(WriteError::Status)?;
-        let prefix = length_prefix_bytes(message.len());
-        let bytes = prefix + message.len();
-        if bytes > UNCOUNTED_BYTES {
-            self.permit = None;
-            self.permit = self.budget.try_outbound(bytes);
-            if self.permit.is_none() {
-                // Earlier frames do not have to wait for the budget.
-                self.flush().await?;
-                let outbound = self.budget.outbound(bytes);
-                let waited = self.budget.wait_to_send(bytes, outbound).await;
-                let (permit, _charge) =
-                    waited.map_err(|exceeded| WriteError::Status(unread_exceeded(exceeded)))?;
-                self.permit = Some(permit);
-            }
-        }
+        let bytes = length_prefix_bytes(message.len()) + message.len();
+        let checkpoint = self.take_credit(bytes, is_single).await?;
         let header = self.data_header(bytes);
         self.open.extend_from_slice(&header);
         put_length(message.len(), &mut self.open);
         self.put_payload(message);
+        self.put_ping(checkpoint);
         Ok(())
     }
 
@@ -142,9 +175,6 @@ impl<S: SendHalf> CallWriter<S> {
         }
         self.counted_bytes = self.chunks.iter().map(Bytes::len).sum();
         self.budget.add(self.counted_bytes);
-        // A stalled message holds this permit instead of its share of the budget until everything is written.
-        let mut _stalled = None;
-        let limits_unread = self.budget.limits_unread();
         let mut remaining = &mut self.chunks[..];
         while !remaining.is_empty() {
             let count = chunks_in_turn(remaining, self.budget.turn_bytes());
@@ -152,29 +182,15 @@ impl<S: SendHalf> CallWriter<S> {
             while !turn.is_empty() {
                 let half = &mut self.half;
                 let write = self.budget.after_lanes(|cx| half.poll_write(cx, &mut turn));
-                if self.permit.is_none() && !limits_unread {
-                    write.await?;
-                    continue;
-                }
-                tokio::pin!(write);
-                tokio::select! {
-                    biased;
-                    written = &mut write => written?,
-                    stalled = self.budget.stalled(self.is_stream) => {
-                        // The peer may never read this stream. Other large messages must not wait for that.
-                        self.permit = None;
-                        _stalled = stalled;
-                        // The message counts as unread until the peer continues to read.
-                        match self.budget.charge_unread(self.counted_bytes) {
-                            Ok(_charge) => write.await?,
-                            Err(exceeded) => {
-                                self.exceeded = Some(exceeded);
-                                return Err(unread());
-                            }
-                        }
+                match self.budget.unless_unread(self.counted_bytes, write).await {
+                    Ok(written) => written?,
+                    Err(status) => {
+                        self.discarded = Some(status);
+                        return Err(Broken::Lost(
+                            "the peer does not read the response".to_owned(),
+                        ));
                     }
                 }
-                self.has_written = true;
             }
             remaining = later;
             if !remaining.is_empty() {
@@ -188,20 +204,14 @@ impl<S: SendHalf> CallWriter<S> {
         Ok(())
     }
 
-    /// Returns the limit that the unread response exceeded, if nothing of the response was written.
-    pub(crate) fn unsent_and_exceeded(&self) -> Option<Exceeded> {
-        self.exceeded.filter(|_| !self.has_written)
-    }
-
     /// Writes all messages of `body` and returns its trailing metadata. Messages that are ready at the same time share a frame.
     pub(crate) async fn write_body(&mut self, mut body: Body) -> Result<Metadata, WriteError> {
         if body.as_one().is_some() {
             if let Some(Ok(message)) = body.next().await {
-                self.put_message(message).await?;
+                self.put_message(message, true).await?;
             }
             return Ok(body.take_trailers());
         }
-        self.is_stream = true;
         loop {
             // Queued frames wait for the messages that are ready with them, but for no others.
             let has_queued = self.has_queued();
@@ -241,9 +251,11 @@ impl<S: SendHalf> CallWriter<S> {
         match messages.as_many() {
             Some(small) => {
                 self.put_batch();
+                let checkpoint = self.take_credit(small.len(), false).await?;
                 let header = self.data_header(small.len());
                 self.open.extend_from_slice(&header);
                 self.put_payload(small.clone());
+                self.put_ping(checkpoint);
                 if !messages.is_last {
                     self.flush().await?;
                 }
@@ -260,14 +272,15 @@ impl<S: SendHalf> CallWriter<S> {
     async fn write_message(&mut self, message: Bytes) -> Result<(), WriteError> {
         if message.len() >= BY_REFERENCE_BYTES {
             self.put_batch();
-            self.put_message(message).await?;
+            self.put_message(message, false).await?;
             self.flush().await?;
-            self.permit = None;
             return Ok(());
         }
+        let checkpoint = self.take_credit(message.len() + 1, false).await?;
         put_length(message.len(), &mut self.batch);
         self.batch.extend_from_slice(&message);
-        if self.batch.len() >= limits::BATCH_BYTES - BY_REFERENCE_BYTES {
+        self.put_ping(checkpoint);
+        if self.open.len() + self.batch.len() >= limits::BATCH_BYTES - BY_REFERENCE_BYTES {
             self.put_batch();
             self.flush().await?;
         }
@@ -275,9 +288,6 @@ impl<S: SendHalf> CallWriter<S> {
     }
 
     /// Ends the stream after the data that was written.
-    ///
-    /// After a single large message the writer keeps its share of the budget until the writer is dropped. Drop it when the peer has
-    /// acknowledged everything.
     pub(crate) fn finish(&mut self) {
         self.half.finish();
         self.finished = true;
@@ -308,7 +318,7 @@ impl<S: SendHalf> CallWriter<S> {
             None => StatusHead::encode_within(status, sizes, out),
         });
         match split {
-            Some((_, details)) => Box::pin(self.put_message(details)).await,
+            Some((_, details)) => Box::pin(self.put_message(details, true)).await,
             None => Ok(()),
         }
     }
@@ -351,15 +361,11 @@ impl<S: SendHalf> CallWriter<S> {
 impl<S: SendHalf> Drop for CallWriter<S> {
     fn drop(&mut self) {
         self.budget.sub(self.counted_bytes);
-        match self.exceeded {
-            Some(_) if !self.finished => self.half.reset_unread(),
-            _ => self.reset(StreamCode::Cancelled),
-        }
+        self.reset(match self.discarded {
+            Some(_) => StreamCode::Unread,
+            None => StreamCode::Cancelled,
+        });
     }
-}
-
-fn unread() -> Broken {
-    Broken::Lost("the peer does not read the response".to_owned())
 }
 
 /// Returns the number of leading chunks that together have at least `turn_bytes` bytes, or all of them.

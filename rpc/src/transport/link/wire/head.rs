@@ -6,9 +6,10 @@
 //! message RequestHead  {
 //!   oneof method { string path = 1; uint32 number = 5; }      // the number refers to the services in the server's hello
 //!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4; bytes claim = 6;
-//!   optional uint64 order = 7; bool forwarded = 8;
+//!   optional uint64 order = 7; bool forwarded = 8; uint64 line = 9; bool continues = 10; bool short_answers = 11;
 //! }
-//! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; bool fails = 3; }   // Response and StreamEnd
+//! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; bool fails = 3;      // Response and StreamEnd
+//!                        bool continues = 4; bool moved = 5; bool aborted = 6; }
 //! message StatusHead   { uint32 code = 1; string message = 2; repeated Entry metadata = 3; repeated Detail details = 4; bool not_accepted = 5;
 //!                        optional bytes grpc_details = 6; repeated Entry large_metadata = 7; }   // 7: above the default limit
 //! message LongDetails  { repeated Detail details = 4; optional bytes grpc_details = 6; bytes label = 8; }  // if field 9 of StatusHead is set
@@ -59,6 +60,12 @@ pub struct RequestHead<'a> {
     pub order: Option<u64>,
     /// Whether the client sends the call on behalf of one of its own callers.
     pub is_forwarded: bool,
+    /// Tells the callers of a relay apart, whose one-way calls must not wait for each other.
+    pub line: u64,
+    /// Whether a stream of requests follows on the lane, in place of the message.
+    pub continues: bool,
+    /// Whether the client reads a stream of responses from the lane, or for a one-way call a confirmation.
+    pub takes_short_answers: bool,
 }
 
 impl<'a> RequestHead<'a> {
@@ -111,12 +118,25 @@ impl<'a> RequestHead<'a> {
         put_varint(out, 8, 1);
     }
 
+    pub(crate) fn put_line(line: u64, out: &mut BytesMut) {
+        put_varint(out, 9, line);
+    }
+
+    pub(crate) fn put_continues(out: &mut BytesMut) {
+        put_varint(out, 10, 1);
+    }
+
+    pub(crate) fn put_short_answers(out: &mut BytesMut) {
+        put_varint(out, 11, 1);
+    }
+
     #[inline(always)]
     pub(crate) fn decode_within(mut bytes: &'a [u8], sizes: SizeLimits) -> Result<Self, WireError> {
         // Separate variables stay in registers.
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
         let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
         let (mut claim, mut order, mut is_forwarded) = (&[][..], None, false);
+        let (mut line, mut continues, mut takes_short_answers) = (0, false, false);
         let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
@@ -146,6 +166,9 @@ impl<'a> RequestHead<'a> {
                 (6, Value::Bytes(bytes)) => claim = bytes,
                 (7, Value::Varint(number)) => order = Some(number),
                 (8, Value::Varint(flag)) => is_forwarded = flag != 0,
+                (9, Value::Varint(number)) => line = number,
+                (10, Value::Varint(flag)) => continues = flag != 0,
+                (11, Value::Varint(flag)) => takes_short_answers = flag != 0,
                 _ => {}
             }
         }
@@ -161,6 +184,9 @@ impl<'a> RequestHead<'a> {
                 claim,
                 order,
                 is_forwarded,
+                line,
+                continues,
+                takes_short_answers,
             }),
         }
     }
@@ -185,15 +211,6 @@ impl ResponseHead {
     pub fn encode(metadata: &Metadata, trailers: &Metadata, out: &mut BytesMut) {
         put_metadata(out, 1, metadata);
         put_metadata(out, 2, trailers);
-    }
-
-    /// Appends the head of a response that only precedes the Error frame of its call.
-    pub(crate) fn announce_failure(out: &mut BytesMut) {
-        put_varint(out, 3, 1);
-    }
-
-    pub(crate) fn announces_failure(head: &[u8]) -> bool {
-        has_flag(head, 3)
     }
 
     /// Decodes a head.
@@ -224,6 +241,30 @@ impl ResponseHead {
             }
         }
         Ok(head)
+    }
+}
+
+/// A flag in a [`ResponseHead`], with the number of its field.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mark {
+    /// The Response only precedes the Error frame of its call.
+    Fails = 3,
+    /// The messages of the Response follow on its lane.
+    Continues = 4,
+    /// The StreamEnd ends the part on the lane. The same frame begins the stream that has the rest.
+    Moved = 5,
+    /// The StreamEnd ends requests that have failed.
+    Aborted = 6,
+}
+
+impl Mark {
+    pub(crate) fn put(self, out: &mut BytesMut) {
+        put_varint(out, self as u64, 1);
+    }
+
+    #[inline]
+    pub(crate) fn is_in(self, head: &[u8]) -> bool {
+        !head.is_empty() && has_flag(head, self as u64)
     }
 }
 
@@ -541,6 +582,9 @@ mod tests {
                 claim: &[],
                 order: None,
                 is_forwarded: false,
+                line: 0,
+                continues: false,
+                takes_short_answers: false,
             };
             assert_eq!(RequestHead::decode(&out), Ok(expected));
         }

@@ -2,7 +2,8 @@
 //!
 //! ```proto
 //! message Hello   { uint32 version = 1; uint32 priority = 2; uint32 max_calls = 3; repeated Service services = 4; bool draining = 5;
-//!                   uint32 max_metadata_bytes = 6; string encodings = 7; bytes service_ids = 8; bytes secret = 9; }
+//!                   uint32 max_metadata_bytes = 6; string encodings = 7; bytes service_ids = 8; bytes secret = 9;
+//!                   uint64 credit_bytes = 10; bool lane_streams = 11; }
 //! message Service { string name = 1; bytes fingerprint = 2; }    // 16 bytes
 //! ```
 
@@ -42,6 +43,11 @@ pub struct Hello {
     pub service_ids: Vec<[u8; 8]>,
     /// Secret of the client's ticket.
     pub secret: Vec<u8>,
+    /// Bytes of requests that may wait for their handlers. A server that announces them also answers the Pings in streams, and confirms
+    /// one-way calls in ranges.
+    pub credit_bytes: usize,
+    /// Whether streams may begin on a lane. Sent by servers.
+    pub has_lane_streams: bool,
 }
 
 impl Hello {
@@ -83,6 +89,12 @@ impl Hello {
         if let Some(max) = self.max_metadata_bytes {
             put_varint(out, 6, max as u64);
         }
+        if self.credit_bytes > 0 {
+            put_varint(out, 10, self.credit_bytes as u64);
+        }
+        if self.has_lane_streams {
+            put_varint(out, 11, 1);
+        }
     }
 
     /// Decodes a hello.
@@ -120,6 +132,10 @@ impl Hello {
                     hello.service_ids = ids.take(MAX_HELLO_SERVICES).collect();
                 }
                 (9, Value::Bytes(secret)) => hello.secret = secret.to_vec(),
+                (10, Value::Varint(bytes)) => {
+                    hello.credit_bytes = bytes.try_into().unwrap_or(usize::MAX)
+                }
+                (11, Value::Varint(flag)) => hello.has_lane_streams = flag != 0,
                 _ => {}
             }
         }
@@ -149,7 +165,7 @@ impl fmt::Debug for Hello {
 const SERVICE_BYTES: usize = 32;
 
 /// Maximum size of all fields of a hello other than the services.
-const HELLO_BYTES: usize = 64;
+const HELLO_BYTES: usize = 80;
 
 /// Returns the number of a method: the index of the service in the hello, times 256, plus the index of the method in the service.
 ///
@@ -204,6 +220,8 @@ mod tests {
             encodings: b"identity,zstd".to_vec(),
             service_ids: vec![[3; 8]],
             secret: vec![9; 16],
+            credit_bytes: 48 << 20,
+            has_lane_streams: true,
         };
         let mut out = BytesMut::new();
         hello.encode(&mut out);

@@ -22,11 +22,12 @@
 //! | Request | head length (varint), [`RequestHead`], the message | [`RequestHead`] |
 //! | Response | head length (varint), [`ResponseHead`], the message | [`ResponseHead`] |
 //! | Error | [`StatusHead`]; empty from a client, to cancel the call | [`StatusHead`] |
-//! | StreamData | - | messages, each preceded by its length (varint) |
-//! | StreamEnd | - | [`ResponseHead`] with the trailing metadata; empty from a client |
-//! | Ping | [`Hello`] in the first Ping of a lane, otherwise empty | - |
-//! | Pong | [`Hello`] in the first Pong of a lane and when the server begins to drain, otherwise empty | - |
+//! | StreamData | the same as on a stream | messages, each preceded by its length (varint) |
+//! | StreamEnd | the same, or the mark that the stream moves or has failed | [`ResponseHead`] with the trailing metadata; empty from a client |
+//! | Ping | [`Hello`] in the first Ping of a lane, otherwise empty | a checkpoint, from a client |
+//! | Pong | [`Hello`] in the first Pong of a lane and when the server begins to drain; a checkpoint; a confirmation; or empty | - |
 
+mod control;
 mod data;
 mod entries;
 mod error;
@@ -42,11 +43,13 @@ mod version;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use control::{Checkpoint, Confirmation};
 pub use data::take_message;
 pub(crate) use entries::metadata_fits;
 pub use error::WireError;
 pub use frame::{FrameType, Header, RequestId};
 pub(crate) use growth::{append_part, next_capacity};
+pub(crate) use head::Mark;
 pub use head::{MethodRef, RequestHead, ResponseHead, StatusHead};
 pub use hello::Hello;
 pub(crate) use hello::{method_number, numbered_method};
