@@ -422,9 +422,13 @@ async fn a_call_in_the_wrong_codec_is_encoded_anew() {
 #[tokio::test(start_paused = true)]
 async fn oneway_calls_are_done_when_queued_and_wait_when_there_are_too_many() {
     let (client, echo) = in_memory();
-    for i in 0..MAX_ONEWAY_IN_FLIGHT {
-        client.oneway(method(NOTE), Text(i.to_string())).await;
-    }
+    // The sender would otherwise yield to the handlers.
+    tokio::task::coop::unconstrained(async {
+        for i in 0..MAX_ONEWAY_IN_FLIGHT {
+            client.oneway(method(NOTE), Text(i.to_string())).await;
+        }
+    })
+    .await;
     assert!(echo.notes.lock().unwrap().is_empty());
     client.oneway(method(NOTE), Text::from("again")).await;
     client.flush().await.unwrap();
@@ -435,19 +439,13 @@ async fn oneway_calls_are_done_when_queued_and_wait_when_there_are_too_many() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oneway_calls_are_dropped_while_no_handler_ends() {
+async fn oneway_calls_wait_until_their_deadline_while_no_handler_ends() {
     let (client, echo) = in_memory();
-    let (before, began) = (crate::call::observe::oneway_dropped_total(), Instant::now());
-    let limited = client.with(Duration::from_secs(60));
+    let (limited, began) = (client.with(Duration::from_secs(60)), Instant::now());
     for _ in 0..MAX_ONEWAY_IN_FLIGHT + 3 {
         limited.oneway(method(NOTE), Text::from("hang")).await;
     }
-    assert_eq!(
-        began.elapsed(),
-        Duration::from_secs(5),
-        "only one call waits"
-    );
-    assert!(crate::call::observe::oneway_dropped_total() >= before + 3);
+    assert_eq!(began.elapsed(), Duration::from_secs(60));
     let status = client.flush().await.unwrap_err();
     assert!(
         status.message().starts_with("1027 one-way calls failed"),

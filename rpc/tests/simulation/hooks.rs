@@ -57,7 +57,7 @@ fn slow(sim: Simulation) -> impl Layer {
 }
 
 #[test]
-fn slow_layers_cost_no_rate_and_a_semaphore_behind_them_no_call() {
+fn neither_slow_layers_nor_a_semaphore_change_the_order() {
     for case in 0..15 {
         simulate(case, async |sim| {
             let (lines, has_semaphore) = (Arc::<Lines>::default(), matches!(case % 5, 0 | 4));
@@ -88,18 +88,12 @@ fn slow_layers_cost_no_rate_and_a_semaphore_behind_them_no_call() {
                 1 => connect("http://test:80").await?,
                 _ => Channel::new(Memory::new(router)),
             });
-            for is_stuck in [has_semaphore, false] {
-                for number in 0..40 {
-                    log.append(number).await;
-                }
-                assert_eq!(
-                    log.flush().await.err().map(|it| it.code()),
-                    is_stuck.then_some(Code::Aborted)
-                );
-                let lines = std::mem::take(&mut *lines.0.lock().unwrap());
-                assert_eq!((lines.len(), lines.is_sorted()), (40, !is_stuck));
+            for number in 0..40 {
+                log.append(number).await;
             }
-            assert!(has_semaphore || sim.elapsed() < 200 * MS);
+            assert!(sim.elapsed() < 50 * MS, "the sender does not wait");
+            log.flush().await?;
+            assert_eq!(*lines.0.lock().unwrap(), Vec::from_iter(0..40));
             Ok(())
         });
     }

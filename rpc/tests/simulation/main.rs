@@ -33,6 +33,7 @@ mod silence;
 mod stranger;
 mod trials;
 mod versions;
+mod workloads;
 
 use std::{
     env,
@@ -122,13 +123,16 @@ fn run(seed: u64) -> (String, Vec<String>) {
 }
 
 fn seeds() -> Range<u64> {
-    let text = env::var("SEEDS").unwrap_or_else(|_| "0..200".to_owned());
+    parse_seeds(&env::var("SEEDS").unwrap_or_else(|_| "0..200".to_owned()))
+}
+
+fn parse_seeds(text: &str) -> Range<u64> {
     let number = |it: &str| {
         it.parse()
-            .expect("SEEDS is a number, or a range such as 0..100")
+            .expect("a seed is a number, or a range such as 0..100")
     };
     match text.split_once("..") {
         Some((start, end)) => number(start)..number(end),
-        None => number(&text)..number(&text) + 1,
+        None => number(text)..number(text) + 1,
     }
 }

@@ -25,7 +25,7 @@ pub trait Store {
     #[rpc(idempotent)]
     async fn read(&self, bytes: u32) -> Result<String>;
     async fn get(&self) -> Result<()>;
-    #[rpc(oneway)]
+    #[rpc(oneway, concurrent)]
     async fn post(&self, seconds: u32);
     async fn watch(&self, bytes: u32) -> Result<Streaming<String>>;
 }
@@ -144,7 +144,8 @@ fn a_sender_is_slowed_down_again_after_a_stall() {
                 .message()
                 .contains("MAX_BACKLOG_BYTES")
         );
-        assert!(state.take_calls() > 2000);
+        // 768 calls were in flight, and about a thousand in the backlog.
+        assert!(state.take_calls() > 1750);
         for _ in 0..3000 {
             agent.post(1).await;
         }

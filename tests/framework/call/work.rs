@@ -20,7 +20,7 @@ pub(crate) trait Work {
     async fn up(&self, ids: Streaming<u32>) -> Result<u32>;
     async fn both(&self, ids: Streaming<u32>) -> Result<Streaming<u32>>;
     /// Counts its run after a pause.
-    #[rpc(oneway)]
+    #[rpc(oneway, concurrent)]
     async fn note(&self, id: u32, padding: Bytes);
     /// Sends `items` items, and then nothing.
     async fn watch(&self, items: u64) -> Result<Streaming<u64>>;

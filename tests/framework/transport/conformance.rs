@@ -7,8 +7,8 @@ use std::{
 };
 
 use blixard_harness::limits::{
-    CONNECTION_WINDOW_BYTES, DEFAULT_MAX_CALLS, MAX_CALL_QUEUE_BYTES, MAX_INBOUND_BYTES,
-    MAX_LANE_QUEUE_BYTES, MAX_LANES_PER_CONNECTION, MAX_OUTBOUND_BYTES, STREAM_WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, DEFAULT_MAX_CALLS, MAX_ARRIVING_BYTES, MAX_CALL_QUEUE_BYTES,
+    MAX_LANE_QUEUE_BYTES, MAX_LANES_PER_CONNECTION, MAX_RESPONSE_BYTES, STREAM_WINDOW_BYTES,
 };
 use blixard_harness::{
     net::{dial_from, endpoint, serve},
@@ -73,13 +73,13 @@ async fn iroh(router: Router) -> Connected {
         client: Peer::Key(*client.as_bytes()),
         ahead_bytes: STREAM_WINDOW_BYTES as usize,
         queued: Queued::Bytes(Queues {
-            limit_bytes: MAX_INBOUND_BYTES
-                + MAX_OUTBOUND_BYTES
+            limit_bytes: MAX_RESPONSE_BYTES
+                + MAX_ARRIVING_BYTES
                 + MAX_LANES_PER_CONNECTION * MAX_LANE_QUEUE_BYTES
                 + DEFAULT_MAX_CALLS as usize * MAX_CALL_QUEUE_BYTES,
             call_limit_bytes: MAX_CALL_QUEUE_BYTES,
-            sent_limit_bytes: MAX_OUTBOUND_BYTES,
-            received_limit_bytes: MAX_INBOUND_BYTES,
+            sent_limit_bytes: MAX_RESPONSE_BYTES,
+            received_limit_bytes: MAX_RESPONSE_BYTES,
             client_peak_bytes: Box::new(move || client_side.peak_queued_bytes()),
             server_peak_bytes: Box::new(move || server_side.peak_queued_bytes()),
         }),

@@ -13,10 +13,10 @@ pub const DEFAULT_MAX_CALLS: u32 = 1024;
 pub const MAX_LANES: usize = 8;
 /// Maximum number of lanes that a server accepts: twice those of the three priorities.
 pub const MAX_LANES_PER_CONNECTION: usize = 2 * 3 * MAX_LANES;
-/// Memory of a connection for messages that it is receiving.
-pub const MAX_INBOUND_BYTES: usize = 4 * MAX_PAYLOAD_BYTES;
-/// Memory of a connection for messages that it is sending.
-pub const MAX_OUTBOUND_BYTES: usize = 3 * MAX_PAYLOAD_BYTES;
+/// Large requests that arrive on one connection at the same time: an eighth of the server's total.
+pub const MAX_ARRIVING_BYTES: usize = (1000 << 20) / 8;
+/// Responses that wait for one connection: a third of the server's total.
+pub const MAX_RESPONSE_BYTES: usize = (1000 << 20) / 3;
 /// Size of the send queue of a lane.
 pub const MAX_LANE_QUEUE_BYTES: usize = 256 << 10;
 /// Size of the queues of a call on a stream of its own: the head, a batch and a medium message that wait, and a partly received payload.

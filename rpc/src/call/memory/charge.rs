@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::total::{Allowance, Demand, Kind};
 use crate::message::Result;
 
@@ -127,6 +129,23 @@ impl Drop for Charge {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
+}
+
+/// Returns bytes that drop `guard` when they are dropped.
+pub(crate) fn guarded_bytes(data: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G> {
+        data: Bytes,
+        _guard: G,
+    }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.data
+        }
+    }
+    Bytes::from_owner(Guarded {
+        data,
+        _guard: guard,
+    })
 }
 
 #[cfg(test)]

@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 use super::{
     assembly::{ASSEMBLED_BYTES, Place},
-    charge::Charge,
-    outflow::{MethodSlot, Room},
+    charge::{Charge, guarded_bytes},
+    outflow::MethodSlot,
+    room::Room,
     total::Allowance,
 };
 use crate::{
@@ -216,23 +217,6 @@ impl Drop for Intake {
             lock(&kept).extend(self.largest.take().into_iter().chain([delivered]));
         }
     }
-}
-
-/// Returns bytes that drop `guard` when they are dropped.
-pub(crate) fn guarded_bytes(data: Bytes, guard: impl Send + 'static) -> Bytes {
-    struct Guarded<G> {
-        data: Bytes,
-        _guard: G,
-    }
-    impl<G> AsRef<[u8]> for Guarded<G> {
-        fn as_ref(&self) -> &[u8] {
-            &self.data
-        }
-    }
-    Bytes::from_owner(Guarded {
-        data,
-        _guard: guard,
-    })
 }
 
 /// Memory of a call apart from its metadata and its messages: its task, its stream, and the small values that a message decodes to.

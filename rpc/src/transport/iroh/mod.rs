@@ -21,7 +21,9 @@ mod congestion;
 mod connect;
 mod duplex;
 mod error;
+mod far;
 mod handle;
+mod handshakes;
 mod link;
 pub(crate) mod network;
 mod outgoing;
@@ -43,6 +45,7 @@ pub use self::{
     config::{ALPN, FAR_ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
     congestion::Congestion,
     connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector},
+    far::dial_far,
     peer::IrohPeer,
     relays::parse_relay,
 };

@@ -173,7 +173,7 @@ pub async fn own_calls(sim: &Simulation) -> Rig {
     for _ in 0..20 {
         ids.push(callers[0].make(Shape::Post.taking(SECOND)).await.id);
     }
-    timeout(2 * SECOND, callers[0].channel.flush())
+    timeout(21 * SECOND, callers[0].channel.flush())
         .await
         .unwrap()
         .unwrap();

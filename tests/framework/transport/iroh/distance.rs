@@ -3,7 +3,7 @@
 use blixard_harness::net::soon;
 use blixard_rpc::{
     NetworkConfig, Router, serve,
-    transport::iroh::{ALPN, FAR_ALPN, IrohConnector},
+    transport::iroh::{ALPN, IrohConnector, dial_far},
 };
 use iroh::endpoint::ConnectOptions;
 
@@ -23,9 +23,8 @@ async fn a_peer_is_dialled_after_a_far_connection_to_it() {
             .bind()
             .await
             .unwrap();
-        let options = ConnectOptions::new().with_additional_alpns(vec![FAR_ALPN.to_vec()]);
-        let far = endpoint.connect_with_opts(address.clone(), ALPN, options);
-        let far = far.await.unwrap().await.unwrap();
+        let far = dial_far(&endpoint, (&address, ALPN), ConnectOptions::new());
+        let far = far.await.unwrap();
         // The tickets for resuming the TLS session arrive together with this frame.
         soon(async {
             while far.stats().frame_rx.handshake_done == 0 {

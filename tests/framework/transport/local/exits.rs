@@ -89,11 +89,14 @@ async fn no_way_of_connecting_hides_a_loss() {
 }
 
 #[tokio::test]
-async fn only_an_explicit_exit_keeps_its_code() {
+async fn an_explicit_exit_keeps_its_code_only_without_a_loss() {
     let (_folder, path) = socket();
     let note = format!("note local:{}", path.display());
-    let output = run(&["workers", "static", &note]).await;
-    assert!(has_named_the_remedy(&output), "{output:?}");
+    for steps in [["workers", "static", &note], ["workers", &note, "exit 0"]] {
+        let output = run(&steps).await;
+        assert!(has_named_the_remedy(&output), "{output:?}");
+    }
+    let _server = server().local(&path).spawn().await.unwrap();
     assert_eq!(
         run(&["workers", &note, "exit 7"]).await.status.code(),
         Some(7)

@@ -43,7 +43,11 @@ fn check_queued(bed: &TestBed, calls: usize, message_bytes: usize) {
     // One more call is included for control messages between the two sides.
     let small = (calls + 1) * queues.call_limit_bytes;
     let (received, sent) = if message_bytes > queues.call_limit_bytes {
-        (queues.received_limit_bytes, queues.sent_limit_bytes)
+        let all = calls * message_bytes;
+        (
+            queues.received_limit_bytes.min(all),
+            queues.sent_limit_bytes.min(all),
+        )
     } else {
         (0, 0)
     };

@@ -67,7 +67,7 @@ impl ServedPeer {
     }
 
     /// Returns the bytes of requests that the peer may send before handlers read them.
-    pub(in crate::transport::link) fn credit_bytes(&self) -> usize {
+    pub(crate) fn credit_bytes(&self) -> usize {
         (self.caller.memory().total().limit_bytes() / 4).clamp(1, MAX_CREDIT_BYTES)
     }
 

@@ -402,7 +402,7 @@ async fn violations_on_a_stream_of_its_own() {
         case(
             "a ping inside",
             begun(frame(PING, NONE, ID, &[])),
-            status(Code::Internal, "unexpected frame in a call's stream"),
+            status(Code::Internal, "malformed checkpoint"),
         ),
         case(
             "an error inside",
@@ -551,7 +551,7 @@ async fn violations_on_a_lane() {
         case(
             "data",
             lane(data(ID, &[&hi])),
-            Expected::Closed("unexpected StreamData frame"),
+            Expected::Closed("unexpected frame type"),
         ),
         case(
             "response",

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blixard_harness::limits::{CONNECTION_WINDOW_BYTES, MAX_INBOUND_BYTES, SEND_WINDOW_BYTES};
+use blixard_harness::limits::{CONNECTION_WINDOW_BYTES, MAX_ARRIVING_BYTES, SEND_WINDOW_BYTES};
 use blixard_harness::net::{dial, endpoint, serve, soon};
 use blixard_harness::process::{alone, resident_bytes};
 use blixard_rpc::transport::iroh::{AcceptConfig, IrohServer, Limits, ServerHandle};
@@ -167,7 +167,7 @@ async fn incomplete_messages_stay_within_the_budget() {
     settled(|| raw.connection.stats().udp_tx.bytes as usize >> 20).await;
     check_valid_call(&honest).await;
     // The buffers of the server and its flow-control windows. The copies of the client are in the same process.
-    let held = MAX_INBOUND_BYTES + CONNECTION_WINDOW_BYTES as usize + 16 * (512 << 10);
+    let held = MAX_ARRIVING_BYTES + CONNECTION_WINDOW_BYTES as usize + 16 * (512 << 10);
     let own = 16 * message.len() + SEND_WINDOW_BYTES as usize;
     let grown = resident_bytes().unwrap().saturating_sub(before);
     assert!(grown < 2 * held + own, "{grown} bytes");

@@ -184,7 +184,7 @@ async fn violations_on_a_lane() {
                 "data",
                 |id| data(id, &[b"x"]),
                 internal,
-                "unexpected StreamData",
+                "unexpected frame type",
             ),
             closed(
                 "10 MiB announced",
