@@ -368,6 +368,8 @@ pub struct Channel {
     pub(crate) deliveries: Arc<Deliveries>,
     /// `None` if the limits can change, because their server may not have started yet.
     pub(crate) sizes: Option<SizeLimits>,
+    /// Whether the channel leads to one server, through no layer that would have to see each call.
+    pub(crate) is_plain: bool,
 }
 
 impl Channel {
@@ -381,6 +383,7 @@ impl Channel {
             sizes: Some(dispatch.terminal().size_limits()),
             inner: Arc::new(dispatch),
             flush_on_drop: None,
+            is_plain: false,
             deliveries,
         }
     }
@@ -459,6 +462,7 @@ impl Channel {
                     deliveries: deliveries.upgrade()?,
                     sizes: None,
                     flush_on_drop: None,
+                    is_plain: false,
                 }
                 .state(),
             )

@@ -16,7 +16,8 @@ use super::{
 use crate::{
     call::{
         Attempt, Batch, Body, CallError, CallState, Channel, Coding, Dispatch, Encoded, Expiry,
-        Method, Origin, Request, Response, Side, Streaming, oneway::Delivery,
+        Method, Origin, Request, Response, Side, Streaming, Terminal as _,
+        oneway::{Delivery, MAX_BUNDLE_BYTES},
     },
     encoding::Recipient,
     message::{
@@ -183,6 +184,18 @@ impl<C: Dispatch> Client<C> {
     where
         C: Clone,
     {
+        let may_bundle = self.may_bundle(method);
+        let mut encoded = None;
+        if may_bundle && let Ok(call) = self.begin(method) {
+            encoded = call.encode(Codec::Postcard, &request).ok();
+            let queue = (method.service().name, method.priority);
+            if encoded
+                .as_ref()
+                .is_some_and(|it| Delivery::join(self.deliveries(), queue, method, it))
+            {
+                return;
+            }
+        }
         let options = self.options.as_deref();
         let priority = options.map_or(method.priority, |options| options.priority_of(method));
         let is_ordered = options.is_none_or(|options| !options.is_unordered);
@@ -191,12 +204,22 @@ impl<C: Dispatch> Client<C> {
             is_ordered.then(|| (method.service().name, priority)),
             0,
         );
+        if delivery.is_ordered()
+            && encoded
+                .as_ref()
+                .is_some_and(|it| it.len() <= MAX_BUNDLE_BYTES)
+        {
+            delivery.lead(method);
+        }
         let queued = async {
             let (mut call, mut request) = (self.begin(method)?, Some(request));
             let mut codec = self.channel.terminal().codec(method.service());
             let mut is_first = true;
             while let Some(outbound) = request.take() {
-                let message = call.encode(codec, &outbound)?;
+                let message = match encoded.take().filter(|_| codec == Codec::Postcard) {
+                    Some(message) => message,
+                    None => call.encode(codec, &outbound)?,
+                };
                 // A one-way call carries its outline, so only another codec than protobuf can make it begin again.
                 request = (is_first && codec != Codec::Protobuf).then_some(outbound);
                 match self.queue(&mut call, codec, message, &delivery).await {
@@ -212,6 +235,19 @@ impl<C: Dispatch> Client<C> {
         if let Err(status) = queued.await {
             delivery.dropped(method.path, status);
         }
+    }
+
+    /// Returns whether nothing but its message distinguishes a one-way call from the previous one.
+    fn may_bundle(&self, method: &'static MethodDescriptor) -> bool {
+        let channel = (&self.channel as &dyn Any).downcast_ref::<Channel>();
+        self.options.is_none()
+            && method.deadline.is_none()
+            && !method.concurrent
+            && channel.is_some_and(|it| {
+                it.is_plain
+                    && !it.deliveries.is_closed()
+                    && it.codec(method.service()) == Codec::Postcard
+            })
     }
 
     /// Dispatches a one-way call, and returns when it is queued.
@@ -230,8 +266,20 @@ impl<C: Dispatch> Client<C> {
             channel.flush_on_drop = None;
         }
         let request = call.request(codec, Body::one(message));
-        let carried = carry(delivery, request, |request| async move {
-            channel.dispatch(request).await
+        let (method, leader) = (call.method, Arc::downgrade(delivery));
+        let carried = carry(delivery, request, move |request| async move {
+            let response = channel.dispatch(request).await?;
+            // The call was sent again, to a server that takes no bundles.
+            let left_behind = leader.upgrade().and_then(|it| it.left_behind());
+            for message in left_behind.map_or(Batch::EMPTY, Batch::written) {
+                Box::pin(channel.dispatch(Request::new(
+                    method,
+                    Codec::Postcard,
+                    Body::one(message),
+                )))
+                .await?;
+            }
+            Ok(response)
         });
         call.expiry.run(pin!(carried)).await
     }

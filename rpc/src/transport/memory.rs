@@ -277,7 +277,7 @@ impl<D: Dispatch> Memory<D> {
             delivery.inspect(|delivery| delivery.sent());
             request.state.rare_mut().oneway.slot = Some(Arc::clone(&guard.0));
             let call = self.revocably(request, |request| self.inner.dispatch_boxed(request));
-            guard.run(method.path(), pin!(call)).await
+            guard.run(method.path(), 0, pin!(call)).await
         };
         self.way.oneway.call(request, call).await
     }

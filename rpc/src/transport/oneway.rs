@@ -45,7 +45,16 @@ impl Permits {
             None
         } else {
             let bytes = request.body.as_one().map_or(0, Bytes::len);
-            let count = bytes.div_ceil(PERMIT_BYTES).clamp(1, MAX_ONEWAY_IN_FLIGHT);
+            let waits = request.method.descriptor().is_some_and(|it| !it.concurrent);
+            let unread_bytes = if waits {
+                bytes.min(STREAM_WINDOW_BYTES)
+            } else {
+                0
+            };
+            let count = bytes
+                .div_ceil(PERMIT_BYTES)
+                .max(unread_bytes / PERMIT_UNREAD_BYTES)
+                .clamp(1, MAX_ONEWAY_IN_FLIGHT);
             self.permits.acquire_many(count as u32).await.ok()
         };
         if let Ok(runtime) = Handle::try_current() {
@@ -82,3 +91,9 @@ pub(crate) const MAX_ONEWAY_IN_FLIGHT: usize = 1024;
 
 /// A larger call counts as several, so that the calls in flight have at most 256 MiB.
 const PERMIT_BYTES: usize = 256 * 1024;
+
+/// The same for the part of a call that waits unread for its turn. With more than 16 MiB of that, a server shrinks the windows of all streams.
+const PERMIT_UNREAD_BYTES: usize = 16 * 1024;
+
+/// The window of a stream, which bounds that part.
+const STREAM_WINDOW_BYTES: usize = 512 * 1024;

@@ -13,8 +13,8 @@ pub const DEFAULT_MAX_CALLS: u32 = 1024;
 pub const MAX_LANES: usize = 8;
 /// Maximum number of lanes that a server accepts: twice those of the three priorities.
 pub const MAX_LANES_PER_CONNECTION: usize = 2 * 3 * MAX_LANES;
-/// Large requests that arrive on one connection at the same time: an eighth of the server's total.
-pub const MAX_ARRIVING_BYTES: usize = (1000 << 20) / 8;
+/// Large requests that arrive on one connection at the same time: a sixteenth of the server's total.
+pub const MAX_ARRIVING_BYTES: usize = (1000 << 20) / 16;
 /// Responses that wait for one connection: a third of the server's total.
 pub const MAX_RESPONSE_BYTES: usize = (1000 << 20) / 3;
 /// Size of the send queue of a lane.

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    assembly::{ASSEMBLED_BYTES, Place},
+    assembly::{ASSEMBLED_BYTES, Held, Kind, Place},
     charge::{Charge, guarded_bytes},
     outflow::MethodSlot,
     room::Room,
@@ -28,7 +28,8 @@ pub(crate) struct CallMemory {
     kept: Option<Kept>,
 }
 
-type Kept = Arc<Mutex<Vec<Arc<Charge>>>>;
+/// The charges come first, so that their memory is free when the next request begins.
+type Kept = Arc<Mutex<(Vec<Arc<Charge>>, Option<Held>)>>;
 
 impl CallMemory {
     /// Charges a new call, with the bytes of the metadata and the message that have arrived with it.
@@ -57,7 +58,8 @@ impl CallMemory {
     pub(crate) fn intake(&self, method: Option<&MethodDescriptor>) -> Intake {
         let messages = match method {
             Some(method) if method.shape.client_streams() => Messages::Stream,
-            Some(_) => Messages::Single,
+            Some(method) if method.oneway => Messages::Single(Kind::Oneway),
+            Some(_) => Messages::Single(Kind::Answered),
             None => Messages::Unknown,
         };
         Intake::new(self.charge.sibling(), messages)
@@ -102,7 +104,7 @@ pub(crate) struct Intake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Messages {
     /// The message counts until the call ends.
-    Single,
+    Single(Kind),
     /// A message counts until the reader asks for the next one.
     Stream,
     /// A relay or a service of tonic reads ahead, so the next read says nothing about the last message. The largest message counts until
@@ -139,7 +141,20 @@ impl Intake {
     pub(crate) fn poll_place(&mut self, cx: &mut Context<'_>, total_bytes: usize) -> Poll<()> {
         match &mut self.place {
             Some(place) if total_bytes > ASSEMBLED_BYTES => {
-                place.poll(cx, self.charge.allowance().assembly(), total_bytes)
+                let kind = match self.messages {
+                    Messages::Single(kind) => Some(kind),
+                    Messages::Stream | Messages::Unknown => None,
+                };
+                let allowance = self.charge.allowance();
+                place.poll(cx, allowance.assembly(), || {
+                    let allowance = Arc::clone(allowance);
+                    Box::pin(async move {
+                        allowance
+                            .assembly()
+                            .enter(total_bytes, kind, || allowance.free_bytes())
+                            .await
+                    })
+                })
             }
             _ => Poll::Ready(()),
         }
@@ -161,7 +176,10 @@ impl Intake {
     /// Returns `RESOURCE_EXHAUSTED` if the caller has no room.
     #[inline]
     pub(crate) fn deliver(&mut self, message: Bytes) -> Result<Bytes> {
-        if let Some(place) = &mut self.place {
+        if let Some(place @ (Place::Awaited(_) | Place::Taken { .. })) = &mut self.place {
+            if let (Messages::Single(_), Some(kept)) = (self.messages, &self.kept) {
+                lock(kept).1 = Some(Held::new(self.charge.allowance().assembly(), message.len()));
+            }
             *place = Place::None;
         }
         if self.messages == Messages::Unknown && message.len() > BATCH_BYTES {
@@ -175,7 +193,7 @@ impl Intake {
     pub(crate) fn deliver_bytes(&mut self, bytes: usize) -> Result<()> {
         self.delivered_bytes = match self.messages {
             Messages::Stream => bytes,
-            Messages::Single | Messages::Unknown => bytes.max(self.delivered_bytes),
+            Messages::Single(_) | Messages::Unknown => bytes.max(self.delivered_bytes),
         };
         self.reserve(0)
     }
@@ -214,7 +232,9 @@ impl Drop for Intake {
         if let Some(kept) = self.kept.take() {
             self.charge.shrink_to(self.delivered_bytes);
             let delivered = self.take_charge();
-            lock(&kept).extend(self.largest.take().into_iter().chain([delivered]));
+            lock(&kept)
+                .0
+                .extend(self.largest.take().into_iter().chain([delivered]));
         }
     }
 }

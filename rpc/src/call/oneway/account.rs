@@ -55,11 +55,11 @@ impl Account {
         self.next - 1
     }
 
-    /// Removes a call, and returns the flushes that are complete now.
-    pub(super) fn end(&mut self, number: u64, failure: Option<&Status>) -> Vec<Waker> {
+    /// Removes a call, whose failure can stand for several. Returns the flushes that are complete now.
+    pub(super) fn end(&mut self, number: u64, failure: Option<&(Status, u64)>) -> Vec<Waker> {
         self.in_flight.remove(&number);
-        if let Some(status) = failure {
-            self.failed += 1;
+        if let Some((status, calls)) = failure {
+            self.failed += calls;
             self.last_failure = Some(status.clone());
         }
         let (oldest, mut complete) = (self.oldest(), Vec::new());

@@ -10,11 +10,13 @@ use std::{
     task::{Poll, Waker},
 };
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{
     account::{Account, QueueKey},
     backlog::Backlog,
+    bundle::{Bundle, OpenFrame},
     carrier::Carrier,
     exit::Watched,
     flush::Deliveries,
@@ -22,7 +24,7 @@ use super::{
 };
 use crate::{
     call::{connection::Destination, observe},
-    message::{Result, Status},
+    message::{MethodDescriptor, Result, Status},
     platform::{Handle, lock},
 };
 
@@ -51,7 +53,10 @@ pub(crate) struct Delivery {
     carrier: Mutex<(Option<Carrier>, Option<Waker>)>,
     /// Names the caller of a relay.
     pub(crate) origin: u64,
-    failure: OnceLock<Status>,
+    /// The status, and the number of calls that have failed.
+    failure: OnceLock<(Status, u64)>,
+    /// Set if later calls may join this one.
+    bundle: OnceLock<Mutex<Bundle>>,
     /// `None` if the call has no order to keep.
     queue: Option<QueueKey>,
     /// Taken when the call reaches a transport or a backlog. An earlier position would let concurrent callers wait for each other's layers.
@@ -73,6 +78,7 @@ impl Delivery {
             carrier: Mutex::default(),
             origin,
             failure: OnceLock::new(),
+            bundle: OnceLock::new(),
             // Without a runtime, the caller waits for each call.
             queue: queue.filter(|_| Handle::try_current().is_ok()),
             position: OnceLock::new(),
@@ -84,13 +90,63 @@ impl Delivery {
 
     /// Records a call that has failed before it was queued.
     pub(crate) fn dropped(&self, path: &str, status: Status) {
-        observe::oneway_dropped(path, &status);
+        (0..self.count_failed(&status)).for_each(|_| observe::oneway_dropped(path, &status));
         self.failed(status);
     }
 
     /// Records a call that has failed, although the server may have accepted it.
     pub(crate) fn failed(&self, status: Status) {
-        let _ = self.failure.set(status);
+        let calls = self.count_failed(&status);
+        let _ = self.failure.set((status, calls));
+    }
+
+    fn count_failed(&self, status: &Status) -> u64 {
+        self.bundle
+            .get()
+            .map_or(1, |bundle| lock(bundle).fail(status))
+    }
+
+    /// Lets later calls to the same method through the same handle join this one. They then pass no layer.
+    pub(crate) fn lead(&self, method: &'static MethodDescriptor) {
+        self.bundle.get_or_init(|| Mutex::new(Bundle::new(method)));
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.bundle.get().is_some()
+    }
+
+    /// Adds a message to the bundle of the last call in `queue`. Returns false if it needs a call of its own.
+    pub(crate) fn join(
+        handle: &Arc<Deliveries>,
+        queue: QueueKey,
+        method: &'static MethodDescriptor,
+        message: &[u8],
+    ) -> bool {
+        let queue = Account::of(handle.destination()).queue(queue);
+        let last = lock(&queue).open.upgrade();
+        let Some(last) = last.and_then(|last| last.downcast::<Self>().ok()) else {
+            return false;
+        };
+        let is_own = lock(&last.handles)
+            .first()
+            .is_some_and(|first| Arc::ptr_eq(first, handle));
+        last.bundle.get().filter(|_| is_own).is_some_and(|bundle| {
+            let mut bundle = lock(bundle);
+            std::ptr::eq(bundle.method, method) && bundle.join(message)
+        })
+    }
+
+    /// Returns the messages of the calls that have joined this one, each after its length, unless the current attempt has them.
+    pub(crate) fn left_behind(&self) -> Option<Bytes> {
+        lock(self.bundle.get()?).left_behind()
+    }
+
+    /// Records that `frame` has this call, and those that were left behind.
+    pub(crate) fn bundled(self: &Arc<Self>, frame: Box<dyn OpenFrame>) {
+        if let (Some(bundle), Some(position)) = (self.bundle.get(), self.position.get()) {
+            lock(bundle).carried_by(frame);
+            position.open(Arc::downgrade(self) as _);
+        }
     }
 
     /// Lets the caller continue, and `carrier` complete the call.
@@ -101,12 +157,18 @@ impl Delivery {
 
     /// Begins an attempt on a connection. Returns `None` if the call has no order to keep, or has its turn already.
     pub(crate) fn turn(&self, connection: &Destination) -> Option<Turn> {
-        Arc::clone(self.position()?).turn(connection)
+        let turn = Arc::clone(self.position()?).turn(connection)?;
+        self.bundle
+            .get()
+            .inspect(|bundle| lock(bundle).begin_attempt());
+        Some(turn)
     }
 
     /// Records that no later request on the connection can overtake this one.
     pub(crate) fn sent(&self) {
-        self.position.get().inspect(|position| position.sent());
+        if self.left_behind().is_none() {
+            self.position.get().inspect(|position| position.sent());
+        }
     }
 
     /// Returns whether the call keeps its order.
@@ -186,9 +248,9 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         self.position.take();
         let (failure, entries) = (self.failure.get(), lock(&self.entries));
-        if let Some(status) = failure {
+        if let Some((status, calls)) = failure {
             for handle in &*lock(&self.handles) {
-                handle.own_failures.fetch_add(1, Ordering::Relaxed);
+                handle.own_failures.fetch_add(*calls, Ordering::Relaxed);
             }
             if self.watched.is_some() {
                 Account::record_loss(entries.iter().map(|(destination, _)| destination), status);

@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `delivery`, `carrier`, `backlog` | follow one call on the client, until the server has answered |
+//! | `bundle` | lets the calls of a burst share one frame, and all of the above |
 //! | `account`, `flush`, `flush_on_drop`, `exit` | tell the program what became of its calls |
 //! | `queue`, `position` | decide when the client may send a call |
 //! | `sequencer` | runs the handlers on a server one after the other |
@@ -16,6 +17,7 @@
 
 mod account;
 mod backlog;
+mod bundle;
 mod carrier;
 mod delivery;
 mod exit;
@@ -25,6 +27,7 @@ mod position;
 mod queue;
 mod sequencer;
 
+pub(crate) use bundle::{FAILED_CALLS, MAX_BUNDLE_BYTES, MAX_BUNDLE_CALLS, OpenFrame};
 pub(crate) use carrier::Carrier;
 pub(crate) use delivery::Delivery;
 pub(crate) use exit::notice_thread;

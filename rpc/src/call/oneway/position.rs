@@ -1,9 +1,10 @@
 //! [`Position`]: the place of a one-way call in the queue of its destination.
 
 use std::{
+    any::Any,
     future::poll_fn,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::Poll,
@@ -49,6 +50,14 @@ impl Position {
             route,
             has_succeeded: false,
         })
+    }
+
+    /// Lets the next calls join this one, unless another call has followed it.
+    pub(super) fn open(&self, delivery: Weak<dyn Any + Send + Sync>) {
+        let mut queue = lock(&self.queue);
+        if queue.is_last(self.number) {
+            queue.open = delivery;
+        }
     }
 
     pub(super) fn sent(&self) {

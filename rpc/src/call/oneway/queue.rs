@@ -8,7 +8,9 @@
 //! not wait for ever for another connection. The calls are still delivered then, but they are *in doubt*, and `flush` reports them.
 
 use std::{
+    any::Any,
     collections::{BTreeMap, BTreeSet},
+    sync::Weak,
     task::Waker,
 };
 
@@ -24,6 +26,8 @@ pub(crate) struct Queue<C> {
     handled: u64,
     /// Number of failed attempts. While it stays the same, a call that was allowed vouches for all before it.
     failures: u64,
+    /// The `Delivery` of the last call, if further calls may join it.
+    pub(super) open: Weak<dyn Any + Send + Sync>,
 }
 
 struct Call<C> {
@@ -48,8 +52,13 @@ impl<C: PartialEq> Queue<C> {
     /// Adds a call, and returns its number.
     pub(crate) fn push(&mut self) -> u64 {
         self.next += 1;
+        self.open = Weak::<()>::new();
         self.place(self.next, None);
         self.next
+    }
+
+    pub(super) const fn is_last(&self, number: u64) -> bool {
+        number == self.next
     }
 
     /// Records the connection of an attempt, or with `None` that the call has none.
@@ -161,6 +170,7 @@ impl<C> Default for Queue<C> {
             overtaken: BTreeSet::new(),
             handled: 0,
             failures: 0,
+            open: Weak::<()>::new(),
         }
     }
 }

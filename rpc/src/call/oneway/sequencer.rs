@@ -130,8 +130,13 @@ impl State {
 pub(crate) struct SlotGuard(pub(crate) Arc<SequenceSlot>);
 
 impl SlotGuard {
-    /// Waits for the turn of the call to `path`, and then runs it.
-    pub(crate) async fn run<F: Future>(&self, path: &str, mut call: Pin<&mut F>) -> F::Output {
+    /// Waits for the turn of the call to `path`, and then runs it. `bundled` further calls wait in the same slot.
+    pub(crate) async fn run<F: Future>(
+        &self,
+        path: &str,
+        bundled: usize,
+        mut call: Pin<&mut F>,
+    ) -> F::Output {
         self.0
             .until(|state| state.gap_before(self.0.number).is_none())
             .await;
@@ -140,20 +145,25 @@ impl SlotGuard {
             Poll::Ready(output) => output,
             // Without a runtime there is no timer.
             Poll::Pending if Handle::try_current().is_err() => call.await,
-            Poll::Pending => return Box::pin(self.run_watched(path, call)).await,
+            Poll::Pending => return Box::pin(self.run_watched(path, bundled, call)).await,
         };
         // The handler may have computed for long.
         if began.elapsed() >= SLOW_HANDLER {
-            self.warn_if_awaited(path);
+            self.warn_if_awaited(path, bundled);
         }
         output
     }
 
-    async fn run_watched<F: Future>(&self, path: &str, mut call: Pin<&mut F>) -> F::Output {
+    async fn run_watched<F: Future>(
+        &self,
+        path: &str,
+        bundled: usize,
+        mut call: Pin<&mut F>,
+    ) -> F::Output {
         loop {
             match timeout(SLOW_HANDLER, call.as_mut()).await {
                 Ok(output) => return output,
-                Err(_) if self.warn_if_awaited(path) => return call.await,
+                Err(_) if self.warn_if_awaited(path, bundled) => return call.await,
                 Err(_) => {}
             }
         }
@@ -161,7 +171,7 @@ impl SlotGuard {
 
     /// Logs that later calls wait for this one, if they do. Returns whether there is no more need to check.
     #[cold]
-    fn warn_if_awaited(&self, path: &str) -> bool {
+    fn warn_if_awaited(&self, path: &str, bundled: usize) -> bool {
         static LOG: LogLimiter = LogLimiter::new();
         let SequenceSlot {
             sequence,
@@ -176,7 +186,8 @@ impl SlotGuard {
             .present
             .range((*line, *number)..=(*line, u64::MAX))
             .count()
-            - 1;
+            - 1
+            + bundled;
         drop(state);
         if waiting > 0
             && let Some(left_out) = LOG.permit()
@@ -301,7 +312,7 @@ mod tests {
     use super::*;
 
     fn has_turn(guard: &SlotGuard) -> bool {
-        guard.run("", pin!(ready(()))).now_or_never().is_some()
+        guard.run("", 0, pin!(ready(()))).now_or_never().is_some()
     }
 
     #[test]

@@ -879,7 +879,8 @@ pub(crate) fn shared_pool(
 
 fn pooled(pool: &Pool<Arc<Members>>, peer: Address) -> (Channel, Ready) {
     let pooled = pool.channel(peer);
-    let channel = Channel::new(pooled.clone());
+    let mut channel = Channel::new(pooled.clone());
+    channel.is_plain = true;
     (channel, Box::pin(async move { pooled.ready().await }))
 }
 

@@ -107,12 +107,13 @@ pub async fn order(sim: &Simulation) -> Rig {
     assert!(
         rig.elapsed()
             < began
+                + 30 * work
                 + MS * if rig.settings.max_calls > 4 {
                     4000
                 } else {
                     8000
                 },
-        "the calls wait for each other"
+        "the calls wait for more than the earlier handlers"
     );
     assert!(flushed.is_ok() || event == 3, "{flushed:?}");
     assert!(

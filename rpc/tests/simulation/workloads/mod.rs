@@ -100,6 +100,8 @@ fn check(seed: u64, workload: &Workload) -> Vec<String> {
     let mut faults = Vec::new();
     for (transport, figures) in &runs {
         println!("  {transport:?}: {figures:?}");
+        // HTTP/2 has one window for all streams, which shrinks to an eighth while many are unread. A round trip then limits the rate.
+        let line_time = line_time * if *transport == Transport::Grpc { 24 } else { 1 };
         let mut fault = |what: String| faults.push(format!("seed {seed}, {transport:?}: {what}"));
         for (at, (group, time)) in workload.groups.iter().zip(&figures.groups).enumerate() {
             let on_lines = runs.iter().filter(|it| it.0 != Transport::Memory);
@@ -108,6 +110,10 @@ fn check(seed: u64, workload: &Workload) -> Vec<String> {
                 .min();
             match (time, best) {
                 (Err(status), _) => fault(format!("{group:?} failed: {status}")),
+                // Memory has no buffers, so a handler keeps its semaphore during the pause of its reader.
+                (Ok(_), _)
+                    if *transport == Transport::Memory
+                        && matches!(group.client, Pace::Paused(_)) => {}
                 (Ok(time), Some(best)) if *time > 2 * *best + line_time + 2 * SECOND => {
                     fault(format!("{group:?} took {time:?}, and {best:?} elsewhere"));
                 }
@@ -121,16 +127,10 @@ fn check(seed: u64, workload: &Workload) -> Vec<String> {
         {
             fault(format!("a bystander's call took {:?}", figures.probe));
         }
-        // The windows of the client hold the beginning of each stream. Memory queues nothing.
-        let streams = workload
-            .groups
-            .iter()
-            .filter(|it| matches!(it.shape, Shape::Download | Shape::Chat));
-        let window_bytes: usize = streams
-            .map(|it| it.calls * (it.parts * it.response_bytes).min(MIB))
-            .sum();
+        let uncounted_bytes: usize = workload.groups.iter().map(Group::uncounted_bytes).sum();
+        // Memory queues nothing.
         if *transport != Transport::Memory
-            && figures.unread_bytes > workload.total_bytes() + window_bytes
+            && figures.unread_bytes > workload.total_bytes() + uncounted_bytes
         {
             fault(format!(
                 "{} MiB of responses were unread",

@@ -35,6 +35,20 @@ impl Group {
     pub fn bytes(&self) -> usize {
         self.calls * self.parts * (self.request_bytes + self.response_bytes)
     }
+
+    /// Returns the unread responses that the server cannot prevent.
+    pub fn uncounted_bytes(&self) -> usize {
+        let in_client = match self.shape {
+            Shape::Download | Shape::Chat => (self.parts * self.response_bytes).min(MIB),
+            _ => 0,
+        };
+        // A handler that waits for seconds gives up its room, and may answer at the same time as all others.
+        let late = match self.handler {
+            Pace::Paused(_) => self.response_bytes,
+            _ => 0,
+        };
+        self.calls * (in_client + late)
+    }
 }
 
 #[derive(Debug)]
@@ -54,10 +68,16 @@ impl Workload {
         } else {
             160 * MIB
         };
-        let groups = (0..random.usize(1..=3)).map(|_| Self::group(&mut random, group_bytes));
+        let mut groups =
+            Vec::from_iter((0..random.usize(1..=3)).map(|_| Self::group(&mut random, group_bytes)));
+        // A flush waits for all one-way calls, so only one group of them can have a time of its own.
+        let mut oneway_groups = 0..;
+        groups.retain(|it| {
+            !matches!(it.shape, Shape::Post | Shape::Start) || oneway_groups.next() == Some(0)
+        });
         Self {
             total_bytes,
-            groups: groups.collect(),
+            groups,
         }
     }
 

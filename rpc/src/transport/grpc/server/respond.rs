@@ -63,7 +63,7 @@ pub(super) fn serve_call(
         }
         let answer = match &guard {
             Some((guard, path)) => {
-                Box::pin(async move { guard.run(path, pin!(answer)).await }).left_future()
+                Box::pin(async move { guard.run(path, 0, pin!(answer)).await }).left_future()
             }
             None => answer.right_future(),
         };

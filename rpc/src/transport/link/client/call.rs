@@ -14,6 +14,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    bundle::BundleFrame,
     calls::Answer,
     connection::Connection,
     ids::Ids,
@@ -29,11 +30,12 @@ use crate::{
         Body, BoxFuture, Dispatch, Origin, Request, Reroute, Response, Terminal, check_metadata,
         check_size,
         connection::{ChannelState, Destination},
-        oneway::Turn,
+        oneway::{MAX_BUNDLE_BYTES, Turn},
     },
     message::{
         Codec, Priority, Result, ServiceDescriptor, Shape, SizeLimits, Status,
         agreement::{Claim, Claimed},
+        length_prefix::put_length,
         limits::MAX_HEAD_BYTES,
     },
     platform::Instant,
@@ -294,7 +296,9 @@ impl<'a, L: Link> Call<'a, L> {
             let mut shares = OnewayShares::default();
             if is_oneway && request.priority != Priority::Critical {
                 let on_lane = request.body.as_one().filter(|_| is_small);
-                shares = OnewayShares::of(state, on_lane.map_or(0, Bytes::len));
+                let leads = request.state.delivery().is_some_and(|it| it.leads());
+                let bundled_bytes = if leads { MAX_BUNDLE_BYTES } else { 0 };
+                shares = OnewayShares::of(state, on_lane.map_or(0, Bytes::len) + bundled_bytes);
             }
             self.permit = Permit::try_acquire(state, request.priority, may_use_reserve, shares);
             if self.permit.is_none() {
@@ -343,13 +347,20 @@ impl<'a, L: Link> Call<'a, L> {
             (request.codec, request.is_oneway(), request.body.is_stream());
         let lane = self.connection.lane(request.priority);
         let caller = cx.waker().clone();
+        let leader = request.state.delivery().filter(|it| {
+            it.leads() && codec == Codec::Postcard && state.credit.announced_bytes().is_some()
+        });
+        let bundled = leader
+            .as_ref()
+            .map(|it| it.left_behind().unwrap_or_default());
         let queued = lane.outbox.try_put(|out, calls| {
             // `State::fail_calls` and the end of a retired lane rely on these checks under the lock.
             if state.lifecycle.end().is_some() || lane.outbox.is_retired() {
                 return Err(NotQueued::Closed);
             }
             let (is_alone, id) = (calls.expects_single(), calls.begin(caller));
-            if let Some(order) = put_request(state, request, id, out) {
+            let at = out.len();
+            if let Some(order) = put_request(state, request, bundled.as_deref(), id, out) {
                 calls.set_order(id, order);
             }
             let wake = match (is_alone, is_oneway) {
@@ -358,10 +369,14 @@ impl<'a, L: Link> Call<'a, L> {
                 (true, true) => Wake::Now,
                 (false, _) => Wake::Last,
             };
-            Ok((wake, (id, is_alone)))
+            Ok((wake, (id, is_alone, (lane.outbox.round(), at))))
         });
         match queued {
-            Ok((id, is_alone)) => {
+            Ok((id, is_alone, place)) => {
+                if let Some(leader) = leader {
+                    let outbox = Arc::clone(&lane.outbox);
+                    leader.bundled(Box::new(BundleFrame::<L> { outbox, place }));
+                }
                 let mut call = LaneCall {
                     listens: false,
                     lane,
@@ -571,10 +586,11 @@ fn decode_response(payload: &[u8], sizes: SizeLimits) -> Result<Response, WireEr
     })
 }
 
-/// Appends the Request frame of a call on a lane. Returns the number of a one-way call.
+/// Appends the Request frame of a call on a lane. `bundled` has the further messages of a bundle. Returns the number of a one-way call.
 fn put_request<L: Link>(
     state: &State<L>,
     request: &Request,
+    bundled: Option<&[u8]>,
     id: RequestId,
     out: &mut BytesMut,
 ) -> Option<u64> {
@@ -583,6 +599,9 @@ fn put_request<L: Link>(
         order = state.put_request_head(request, out);
         if request.body.is_stream() {
             RequestHead::put_continues(out);
+        }
+        if bundled.is_some() {
+            RequestHead::put_bundle(out);
         }
         let takes_short_answers = match order {
             Some(_) => state.credit.announced_bytes().is_some(),
@@ -593,7 +612,13 @@ fn put_request<L: Link>(
         }
     };
     put_frame(out, FrameType::Request, Some(request.codec), id, |out| {
-        wire::put_call(out, head, message)
+        let Some(bundled) = bundled else {
+            return wire::put_call(out, head, message);
+        };
+        wire::put_call(out, head, &[]);
+        put_length(message.len(), out);
+        out.extend_from_slice(message);
+        out.extend_from_slice(bundled);
     });
     order
 }

@@ -2,6 +2,7 @@
 //!
 //! [`Connection`] is a `Dispatch`. It sends small calls and the beginnings of streams on lanes, and all else on streams of their own.
 
+mod bundle;
 mod call;
 mod calls;
 mod connection;

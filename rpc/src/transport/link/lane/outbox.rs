@@ -5,7 +5,7 @@ use std::{
     ops::RangeInclusive,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Waker},
 };
@@ -35,6 +35,8 @@ pub(crate) struct Outbox<T = ()> {
     closed: AtomicBool,
     /// Whether the lane only completes the calls that it already carries.
     retired: AtomicBool,
+    /// Number of times that the pump has taken the queue. Written under the lock.
+    round: AtomicU64,
     budget: Budget,
     room: Notify,
 }
@@ -90,6 +92,7 @@ impl<T> Outbox<T> {
             queued_bytes: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
             retired: AtomicBool::new(false),
+            round: AtomicU64::new(0),
             room: Notify::new(),
             budget,
         })
@@ -98,6 +101,11 @@ impl<T> Outbox<T> {
     /// Returns the number of bytes that wait to be written.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns a number that changes when the pump takes the queue. It is exact while a frame is being queued.
+    pub(crate) fn round(&self) -> u64 {
+        self.round.load(Ordering::Relaxed)
     }
 
     /// Returns whether the queue has reached [`MAX_LANE_QUEUE_BYTES`].
@@ -238,6 +246,7 @@ impl<T> Outbox<T> {
         let was_full = queue.bytes.len() >= MAX_LANE_QUEUE_BYTES;
         let bytes = queue.bytes.split().freeze();
         queue.amendable = None;
+        self.round.store(self.round() + 1, Ordering::Relaxed);
         self.queued_bytes.store(0, Ordering::Relaxed);
         let (min, max) = BUFFER_BYTES.into_inner();
         let capacity = (BUFFERED_QUEUES * bytes.len()).clamp(min, max);

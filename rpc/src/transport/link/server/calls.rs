@@ -68,7 +68,7 @@ impl ServedPeer {
 
     /// Returns the bytes of requests that the peer may send before handlers read them.
     pub(crate) fn credit_bytes(&self) -> usize {
-        (self.caller.memory().total().limit_bytes() / 4).clamp(1, MAX_CREDIT_BYTES)
+        (self.caller.memory().total().limit_bytes() / 8).clamp(1, MAX_CREDIT_BYTES)
     }
 
     /// Returns the only peer of a server, which has the default total of memory and no further limits.

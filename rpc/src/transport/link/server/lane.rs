@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
 use super::{
+    bundle::Bundle,
     reply::{Form, Reply, put_result},
     state::{Admitted, LaneOutbox, State, deadline},
     stream::put_status,
@@ -247,9 +248,13 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
             self.held = Some((header, codec, payload.to_vec()));
             return Ok(());
         };
-        let (head, message) = wire::split_call(payload)?;
+        let parts @ (head, message) = wire::split_call(payload)?;
         let head = RequestHead::decode_within(head, self.state.sizes)?;
         let method = self.state.method(&head)?;
+        let bundle = head
+            .is_bundle
+            .then(|| Bundle::new(method.clone(), codec, parts))
+            .transpose()?;
         self.has_uploads |= head.continues;
         let mut admitted = match self.state.admit(calls, (&method, &head), message.len()) {
             Ok(admitted) => admitted,
@@ -275,6 +280,9 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                     .then(Subscribed::default),
             ),
         };
+        if let Some(bundle) = bundle {
+            return self.begin_bundle((id, codec, form), bundle, admitted);
+        }
         let (target, rank, is_upload) = (
             (method, deadline(&head)),
             admitted.call.rank,
@@ -339,6 +347,34 @@ impl<L: Link, D: Dispatch> Requests<L, D> {
                 }
             }
         }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn begin_bundle(
+        &mut self,
+        (id, codec, form): (RequestId, Codec, Form),
+        bundle: Bundle,
+        admitted: Admitted,
+    ) -> Result<(), WireError> {
+        let reply = Reply {
+            active: self.state.begin(id, admitted.call.rank, true)?,
+            outbox: Arc::clone(&self.outbox),
+            codec,
+            priority: self.priority,
+            deadline: None,
+            form,
+            is_upload: false,
+            is_in_turn: true,
+        };
+        self.oneway_calls.push(Box::pin(async move {
+            let answered = async {
+                reply
+                    .answer(bundle.run(&reply.active.state, admitted).await)
+                    .await
+            };
+            reply.run(pin!(answered)).await;
+        }));
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The server's side of a connection: passes the calls that arrive on its streams to a `Dispatch`.
 
+mod bundle;
 mod calls;
 mod lane;
 mod reply;

@@ -139,7 +139,7 @@ impl<L: Link, D: Dispatch> State<L, D> {
             if let Some(link) = link {
                 Box::pin(close_gaps(&link, &guard)).await;
             }
-            guard.run(method.path(), Pin::new(&mut call)).await
+            guard.run(method.path(), 0, Pin::new(&mut call)).await
         })
     }
 
@@ -439,7 +439,7 @@ impl<L: Link, D: Dispatch> Pongs for State<L, D> {
 
 /// Waits until the earlier one-way calls have arrived. The head of a call never arrives if its stream was reset early. The client usually
 /// reports that, and otherwise the call is given up.
-async fn close_gaps(link: &impl Link, SlotGuard(slot): &SlotGuard) {
+pub(super) async fn close_gaps(link: &impl Link, SlotGuard(slot): &SlotGuard) {
     slot.gap_other_than(None).await;
     while let gap @ Some(_) = slot.first_gap() {
         if while_heard(link, STALLED_AFTER, slot.gap_other_than(gap))
@@ -467,7 +467,7 @@ pub(super) fn deadline(head: &RequestHead<'_>) -> Option<Instant> {
 /// A call that may begin.
 pub(super) struct Admitted {
     pub(super) call: CheckedCall,
-    guard: Option<SlotGuard>,
+    pub(super) guard: Option<SlotGuard>,
 }
 
 /// Guard of a call in flight.

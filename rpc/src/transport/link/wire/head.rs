@@ -6,7 +6,7 @@
 //! message RequestHead  {
 //!   oneof method { string path = 1; uint32 number = 5; }      // the number refers to the services in the server's hello
 //!   optional uint64 timeout_us = 2; repeated Entry metadata = 3; uint32 priority = 4; bytes claim = 6;
-//!   optional uint64 order = 7; bool forwarded = 8; uint64 line = 9; bool continues = 10; bool short_answers = 11;
+//!   optional uint64 order = 7; bool forwarded = 8; uint64 line = 9; bool continues = 10; bool short_answers = 11; bool bundle = 12;
 //! }
 //! message ResponseHead { repeated Entry metadata = 1; repeated Entry trailers = 2; bool fails = 3;      // Response and StreamEnd
 //!                        bool continues = 4; bool moved = 5; bool aborted = 6; }
@@ -66,6 +66,8 @@ pub struct RequestHead<'a> {
     pub continues: bool,
     /// Whether the client reads a stream of responses from the lane, or for a one-way call a confirmation.
     pub takes_short_answers: bool,
+    /// Whether the frame has the messages of several one-way calls, each after its length.
+    pub is_bundle: bool,
 }
 
 impl<'a> RequestHead<'a> {
@@ -126,6 +128,10 @@ impl<'a> RequestHead<'a> {
         put_varint(out, 10, 1);
     }
 
+    pub(crate) fn put_bundle(out: &mut BytesMut) {
+        put_varint(out, 12, 1);
+    }
+
     pub(crate) fn put_short_answers(out: &mut BytesMut) {
         put_varint(out, 11, 1);
     }
@@ -136,7 +142,8 @@ impl<'a> RequestHead<'a> {
         let (mut method, mut timeout) = (MethodRef::Path(""), None);
         let (mut priority, mut metadata) = (Priority::default(), Metadata::new());
         let (mut claim, mut order, mut is_forwarded) = (&[][..], None, false);
-        let (mut line, mut continues, mut takes_short_answers) = (0, false, false);
+        let (mut line, mut continues, mut takes_short_answers, mut is_bundle) =
+            (0, false, false, false);
         let mut limits = EntryLimits::new(sizes);
         while let Some((number, value)) = next(&mut bytes, Self::WHAT)? {
             match (number, value) {
@@ -169,6 +176,7 @@ impl<'a> RequestHead<'a> {
                 (9, Value::Varint(number)) => line = number,
                 (10, Value::Varint(flag)) => continues = flag != 0,
                 (11, Value::Varint(flag)) => takes_short_answers = flag != 0,
+                (12, Value::Varint(flag)) => is_bundle = flag != 0,
                 _ => {}
             }
         }
@@ -187,6 +195,7 @@ impl<'a> RequestHead<'a> {
                 line,
                 continues,
                 takes_short_answers,
+                is_bundle,
             }),
         }
     }
@@ -585,6 +594,7 @@ mod tests {
                 line: 0,
                 continues: false,
                 takes_short_answers: false,
+                is_bundle: false,
             };
             assert_eq!(RequestHead::decode(&out), Ok(expected));
         }
