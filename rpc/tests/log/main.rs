@@ -1,4 +1,5 @@
-//! Text from peers and users cannot add lines to a log.
+//! The log names what an operator can do, and text from peers and users cannot add lines to it.
 
+mod advice;
 mod fields;
 mod lines;

@@ -9,6 +9,7 @@
     reason = "these are tests"
 )]
 
+mod bursts;
 mod caller;
 mod calls;
 mod causes;

@@ -49,9 +49,8 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 /// This window has at most 3,600 packets, in which random losses of any rate leave at most 900 gaps.
 pub(super) const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-/// Further ALPN with which a client asks for the settings of a far connection. If the server selects it, the client must dial again,
-/// as [`dial_far`](super::dial_far) does.
-pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
+/// Further ALPN with which a client asks for the settings of a far connection. If the server selects it, the client dials again.
+pub(super) const FAR_ALPN: &[u8] = b"blixard-rpc/far";
 
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;

@@ -42,7 +42,7 @@ mod turns;
 pub(crate) use self::network::{NetworkConfig, Reach};
 pub use self::{
     accept::{AcceptConfig, IrohServer, SHUTDOWN_GRACE, ServerHandle},
-    config::{ALPN, FAR_ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
+    config::{ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
     congestion::Congestion,
     connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector},
     far::dial_far,

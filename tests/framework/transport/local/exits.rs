@@ -50,6 +50,8 @@ async fn the_calls_arrive_or_the_program_fails() {
     for steps in [
         &[&*format!("note {target}")][..],
         &["workers", &format!("note-in-task {target}")],
+        &["named-thread", &format!("note {target}")],
+        &["workers", &format!("note {target}"), "exit 0"],
     ] {
         let output = run(steps).await;
         let is_complete = output.status.success() && client.notes().await.unwrap() >= 100;

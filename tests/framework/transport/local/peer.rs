@@ -30,6 +30,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     if env::args().any(|step| step == "static") {
         return Box::leak(Box::new(runtime)).block_on(take_steps());
     }
+    if env::args().any(|step| step == "named-thread") {
+        let steps = move || runtime.block_on(take_steps()).map_err(|it| it.to_string());
+        let thread = std::thread::Builder::new().name("reporter".to_owned());
+        return Ok(thread
+            .spawn(steps)?
+            .join()
+            .expect("the steps do not panic")?);
+    }
     runtime.block_on(take_steps())
 }
 

@@ -554,6 +554,33 @@ async fn violations_on_a_lane() {
             Expected::Closed("unexpected frame type"),
         ),
         case(
+            "more data than the credit of a stream on the lane",
+            lane(
+                [
+                    frame(
+                        REQUEST,
+                        PROTOBUF,
+                        ID,
+                        &call(&[&head("Echo")[..], &[10 << 3, 1]].concat(), &[]),
+                    ),
+                    data(ID, &[&[0; 9000]]),
+                    data(ID, &[&[0; 9000]]),
+                ]
+                .concat(),
+            ),
+            Expected::Closed("beyond the credit"),
+        ),
+        case(
+            "a bundle of calls that are not one-way",
+            lane(frame(
+                REQUEST,
+                PROTOBUF,
+                ID,
+                &call(&[&head("Echo")[..], &[12 << 3, 1]].concat(), &[0, 0]),
+            )),
+            Expected::Closed("malformed bundle"),
+        ),
+        case(
             "response",
             lane(frame(RESPONSE, PROTOBUF, ID, &[])),
             Expected::Closed("unexpected frame type"),
