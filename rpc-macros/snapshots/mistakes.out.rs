@@ -64,7 +64,7 @@ const _: () = {
     "a method cannot be generic, because both sides must know the types that are sent: write concrete types"
 }
 ::core::compile_error! {
-    "unknown method setting `deadlin`: did you mean `deadline`? Expected one of `name`, `idempotent`, `no_side_effects`, `oneway`, `deadline`, `priority`, `max_message`, `inline`"
+    "unknown method setting `deadlin`: did you mean `deadline`? Expected one of `name`, `idempotent`, `no_side_effects`, `oneway`, `concurrent`, `deadline`, `priority`, `max_message`, `inline`"
 }
 ::core::compile_error! {
     "calls run concurrently and share the service: write `&self`, and keep mutable state in a `Mutex`, an atomic or a channel"

@@ -39,6 +39,7 @@ where
         carrier = delivery.until_queued() => (carrier, None),
         backlog = delivery.enter_backlog(message_bytes) => (Carrier::new(Handle::current()), Some(backlog?)),
     };
+    delivery.left();
     let carried = Carried(Some(Arc::clone(delivery)));
     carrier.carry(Box::pin(async move {
         let result = async {

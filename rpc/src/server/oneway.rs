@@ -48,6 +48,7 @@ pub(crate) async fn forward<F: Future<Output = Result<Response>>>(
         answer = &mut call => Some(answer),
         _ = delivery.until_queued() => None,
     };
+    delivery.left();
     slot.release();
     let response = match answer {
         Some(answer) => answer?,

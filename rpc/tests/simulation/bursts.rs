@@ -135,7 +135,7 @@ fn a_lost_connection_reports_each_call_of_a_burst() {
         let journal = JournalClient::connect(server.ticket()).await?;
         journal.mark(0).await;
         journal.flush().await?;
-        host.kill();
+        host.crash();
         for number in 0..100 {
             journal.mark(number).await;
         }

@@ -142,10 +142,9 @@ impl Delivery {
     }
 
     /// Records that `frame` has this call, and those that were left behind.
-    pub(crate) fn bundled(self: &Arc<Self>, frame: Box<dyn OpenFrame>) {
-        if let (Some(bundle), Some(position)) = (self.bundle.get(), self.position.get()) {
+    pub(crate) fn bundled(&self, frame: Box<dyn OpenFrame>) {
+        if let Some(bundle) = self.bundle.get() {
             lock(bundle).carried_by(frame);
-            position.open(Arc::downgrade(self) as _);
         }
     }
 
@@ -168,6 +167,13 @@ impl Delivery {
     pub(crate) fn sent(&self) {
         if self.left_behind().is_none() {
             self.position.get().inspect(|position| position.sent());
+        }
+    }
+
+    /// Records that the caller goes on, and may make its next call.
+    pub(crate) fn left(self: &Arc<Self>) {
+        if let Some(position) = self.position.get() {
+            position.left(Arc::downgrade(self) as _);
         }
     }
 

@@ -52,12 +52,8 @@ impl Position {
         })
     }
 
-    /// Lets the next calls join this one, unless another call has followed it.
-    pub(super) fn open(&self, delivery: Weak<dyn Any + Send + Sync>) {
-        let mut queue = lock(&self.queue);
-        if queue.is_last(self.number) {
-            queue.open = delivery;
-        }
+    pub(super) fn left(&self, delivery: Weak<dyn Any + Send + Sync>) {
+        lock(&self.queue).left(self.number, delivery);
     }
 
     pub(super) fn sent(&self) {

@@ -26,7 +26,9 @@ pub(crate) struct Queue<C> {
     handled: u64,
     /// Number of failed attempts. While it stays the same, a call that was allowed vouches for all before it.
     failures: u64,
-    /// The `Delivery` of the last call, if further calls may join it.
+    /// The highest number of a call whose caller has gone on.
+    last_left: u64,
+    /// The `Delivery` of that call.
     pub(super) open: Weak<dyn Any + Send + Sync>,
 }
 
@@ -52,13 +54,15 @@ impl<C: PartialEq> Queue<C> {
     /// Adds a call, and returns its number.
     pub(crate) fn push(&mut self) -> u64 {
         self.next += 1;
-        self.open = Weak::<()>::new();
         self.place(self.next, None);
         self.next
     }
 
-    pub(super) const fn is_last(&self, number: u64) -> bool {
-        number == self.next
+    /// Records that the caller of a call goes on. Its next call must not join an earlier one, but may join this one with `delivery`.
+    pub(super) fn left(&mut self, number: u64, delivery: Weak<dyn Any + Send + Sync>) {
+        if number > self.last_left {
+            (self.last_left, self.open) = (number, delivery);
+        }
     }
 
     /// Records the connection of an attempt, or with `None` that the call has none.
@@ -170,6 +174,7 @@ impl<C> Default for Queue<C> {
             overtaken: BTreeSet::new(),
             handled: 0,
             failures: 0,
+            last_left: 0,
             open: Weak::<()>::new(),
         }
     }
