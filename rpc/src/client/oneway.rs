@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use crate::{
     call::{
-        Expiry, Request, Response, Side,
-        oneway::{Carrier, Delivery},
+        Batch, Body, Dispatch, Expiry, Request, Response, Side,
+        oneway::{Carrier, Delivery, failed_after_begin, partly_failed},
     },
-    message::{Result, Status},
+    message::{Codec, MethodDescriptor, Result, Status},
     platform::Handle,
 };
 
@@ -58,6 +58,30 @@ where
         carried.end(method.path(), result);
     }));
     Ok(())
+}
+
+/// Sends the calls of a bundle that its server has not taken, one after the other. `result` is that of the bundle.
+///
+/// It has succeeded if it was sent again to a server that takes no bundles. Later calls then wait for these. Otherwise a layer of the
+/// server has refused a call, and later ones may have overtaken it.
+pub(super) async fn send_singly(
+    channel: &impl Dispatch,
+    method: &'static MethodDescriptor,
+    (messages, taken): (Bytes, usize),
+    mut result: Result<Response>,
+) -> Result<Response> {
+    let is_late = result.is_err();
+    let mut failed = result.as_ref().err().map_or(0, failed_after_begin);
+    if is_late && failed == 0 {
+        result = Err(Delivery::out_of_order());
+    }
+    for message in Batch::written(messages).into_iter().skip(taken) {
+        let request = Request::new(method, Codec::Postcard, Body::one(message));
+        let sent = channel.dispatch(request).await;
+        failed += usize::from(is_late || sent.is_err());
+        result = sent.and(result);
+    }
+    result.map_err(|status| partly_failed(status, failed, 0))
 }
 
 /// A call on its carrier. It fails if it is dropped, because the runtime ends.

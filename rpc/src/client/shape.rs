@@ -4,7 +4,7 @@ use std::{any::Any, future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 
-use super::oneway::carry;
+use super::oneway::{carry, send_singly};
 use super::{
     handle::Client,
     incoming::Responses,
@@ -268,18 +268,15 @@ impl<C: Dispatch> Client<C> {
         let request = call.request(codec, Body::one(message));
         let (method, leader) = (call.method, Arc::downgrade(delivery));
         let carried = carry(delivery, request, move |request| async move {
-            let response = channel.dispatch(request).await?;
-            // The call was sent again, to a server that takes no bundles.
-            let left_behind = leader.upgrade().and_then(|it| it.left_behind());
-            for message in left_behind.map_or(Batch::EMPTY, Batch::written) {
-                Box::pin(channel.dispatch(Request::new(
-                    method,
-                    Codec::Postcard,
-                    Body::one(message),
-                )))
-                .await?;
+            let result = channel.dispatch(request).await;
+            let rest = leader.upgrade().and_then(|leader| match &result {
+                Ok(_) => leader.left_behind().map(|all| (all, 0)),
+                Err(status) => leader.refused(status),
+            });
+            match rest {
+                Some(rest) => Box::pin(send_singly(&channel, method, rest, result)).await,
+                None => result,
             }
-            Ok(response)
         });
         call.expiry.run(pin!(carried)).await
     }

@@ -90,8 +90,13 @@ impl<F: Future<Output = Result<Response>>> Future for Execution<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
+        if !this.room.as_ref().is_some_and(|room| room.is_claimed())
+            && let Some(room) = this.memory.as_ref().and_then(|it| it.pause(*this.method))
+        {
+            *this.room = Some(room);
+        }
         if let Some(room) = this.room {
-            ready!(room.poll(cx));
+            ready!(room.poll_handler(cx));
         }
         let call = this.call.as_mut().as_pin_mut();
         let polled = call.and_then(|call| catch_unwind(AssertUnwindSafe(|| call.poll(cx))).ok());
@@ -173,6 +178,9 @@ struct Counted(Body, Counter);
 impl BodyStream for Counted {
     fn poll_part(self: Pin<&mut Self>, cx: &mut Context<'_>, amount: Amount) -> Poll<Result<Part>> {
         let Self(body, counter) = self.get_mut();
+        if let Some(room) = &mut counter.room {
+            ready!(room.poll(cx));
+        }
         let mut polled = body.poll_part(cx, amount);
         match (&mut polled, &mut counter.room) {
             (Poll::Ready(Ok(Part::Messages(batch))), _) => counter.count(batch.as_one_mut()),

@@ -147,3 +147,37 @@ fn a_lost_connection_reports_each_call_of_a_burst() {
         Ok(())
     });
 }
+
+#[test]
+fn jobs_overlap_if_only_their_server_allows_it() {
+    mod server {
+        #[blixard_rpc::iroh_service(package = "jobs")]
+        pub trait Jobs {
+            #[rpc(oneway, concurrent)]
+            async fn start(&self, seconds: u32);
+        }
+    }
+    #[iroh_service(package = "jobs")]
+    trait Jobs {
+        #[rpc(oneway)]
+        async fn start(&self, seconds: u32);
+    }
+    impl server::Jobs for () {
+        async fn start(&self, seconds: u32) {
+            sleep(SECOND * seconds).await;
+        }
+    }
+    simulate(0, async |sim| {
+        let server = serve(server::JobsServer::new(())).spawn().await?;
+        let jobs = JobsClient::connect(server.ticket()).await?;
+        // The first round begins before the hello of the server.
+        for round in 1..=2 {
+            for _ in 0..100 {
+                Jobs::start(&jobs, 10).await;
+            }
+            jobs.flush().await?;
+            assert!(sim.elapsed() < round * 11 * SECOND);
+        }
+        Ok(())
+    });
+}

@@ -27,6 +27,8 @@ pub(super) struct Assembly {
     arriving: Mutex<Arc<Semaphore>>,
     /// Number of reads of the messages that have begun.
     reads: AtomicUsize,
+    /// Number of pauses since a message has arrived. Each doubles the patience, so that an outage admits few messages.
+    pauses: AtomicUsize,
     /// Bytes of the requests that have arrived, and that count until their calls end.
     held_bytes: AtomicUsize,
     on_released: Notify,
@@ -50,10 +52,20 @@ impl Assembly {
             max_arriving_bytes,
             arriving: Mutex::new(Arc::new(Semaphore::new(max_arriving_bytes))),
             reads: AtomicUsize::new(0),
+            pauses: AtomicUsize::new(0),
             held_bytes: AtomicUsize::new(0),
             on_released: Notify::new(),
             lines: Default::default(),
         })
+    }
+
+    /// Returns whether a connection that uses these bytes reads without places. Messages that are only announced thus delay no others.
+    pub(super) const fn is_relaxed(&self, used_bytes: usize) -> bool {
+        used_bytes <= self.max_arriving_bytes / 2
+    }
+
+    pub(super) fn on_arrived(&self) {
+        self.pauses.store(0, Relaxed);
     }
 
     /// Waits until a message may arrive. `kind` is `None` for the messages of a stream, and `free_bytes` returns what the server has left.
@@ -75,12 +87,18 @@ impl Assembly {
                 pin!(Arc::clone(&arriving).acquire_many_owned(bytes.min(max_bytes) as u32));
             loop {
                 let before = self.reads.load(Relaxed);
-                match timeout(PAUSE, &mut entered).await {
+                match timeout(
+                    PAUSE * (1 << self.pauses.load(Relaxed).min(6)),
+                    &mut entered,
+                )
+                .await
+                {
                     Ok(Ok(permit)) => return permit,
                     Ok(Err(_)) => break,
                     // The senders or the readers of the earlier messages have paused. Those messages then no longer count here.
                     Err(_) if self.reads.load(Relaxed) == before => {
                         *lock(&self.arriving) = Arc::new(Semaphore::new(max_bytes));
+                        self.pauses.fetch_add(1, Relaxed);
                         arriving.close();
                     }
                     Err(_) => {}

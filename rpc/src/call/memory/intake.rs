@@ -53,6 +53,14 @@ impl CallMemory {
             .map_err(Status::with_not_accepted)
     }
 
+    /// Charges further calls that share this memory.
+    ///
+    /// # Errors
+    /// Same as [`new`](Self::new).
+    pub(crate) fn add_calls(&mut self, calls: usize) -> Result<()> {
+        self.add(calls * CALL_BYTES)
+    }
+
     /// Returns the meter for the requests of this method. Pass it to [`keep`](Self::keep) before the handler reads them.
     #[inline]
     pub(crate) fn intake(&self, method: Option<&MethodDescriptor>) -> Intake {
@@ -76,6 +84,14 @@ impl CallMemory {
             return None;
         }
         self.allowance().room_for_response(method)
+    }
+
+    /// Returns what a handler that has begun without room must wait for.
+    #[inline]
+    pub(crate) fn pause(&self, method: MethodSlot) -> Option<Box<Room>> {
+        (!self.charge.is_critical())
+            .then(|| self.allowance().pause(method))
+            .flatten()
     }
 
     /// Lets a request that its handler may still use count until the call ends.
@@ -139,6 +155,22 @@ impl Intake {
     /// Completes when more of a message of `total_bytes` may be read from the transport.
     #[inline]
     pub(crate) fn poll_place(&mut self, cx: &mut Context<'_>, total_bytes: usize) -> Poll<()> {
+        let allowance = self.charge.allowance();
+        if total_bytes <= ASSEMBLED_BYTES
+            || matches!(self.place, Some(Place::None))
+                && allowance.assembly().is_relaxed(allowance.used_bytes())
+        {
+            return Poll::Ready(());
+        }
+        self.poll_place_ahead(cx, total_bytes)
+    }
+
+    /// Completes when the sender may be told to send a message of `total_bytes`.
+    pub(crate) fn poll_place_ahead(
+        &mut self,
+        cx: &mut Context<'_>,
+        total_bytes: usize,
+    ) -> Poll<()> {
         match &mut self.place {
             Some(place) if total_bytes > ASSEMBLED_BYTES => {
                 let kind = match self.messages {
@@ -176,9 +208,13 @@ impl Intake {
     /// Returns `RESOURCE_EXHAUSTED` if the caller has no room.
     #[inline]
     pub(crate) fn deliver(&mut self, message: Bytes) -> Result<Bytes> {
-        if let Some(place @ (Place::Awaited(_) | Place::Taken { .. })) = &mut self.place {
-            if let (Messages::Single(_), Some(kept)) = (self.messages, &self.kept) {
-                lock(kept).1 = Some(Held::new(self.charge.allowance().assembly(), message.len()));
+        if let Some(place) = &mut self.place {
+            if message.len() > ASSEMBLED_BYTES {
+                let assembly = self.charge.allowance().assembly();
+                assembly.on_arrived();
+                if let (Messages::Single(_), Some(kept)) = (self.messages, &self.kept) {
+                    lock(kept).1 = Some(Held::new(assembly, message.len()));
+                }
             }
             *place = Place::None;
         }

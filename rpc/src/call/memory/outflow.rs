@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, Notify};
 #[derive(Debug)]
 pub(super) struct Outflow {
     pub(super) bytes: AtomicUsize,
-    /// The recent size of the large responses of each [`MethodSlot`], or zero. Before the first response, it is the number of the next trial.
+    /// The recent size of the large responses of each [`MethodSlot`], or zero.
     pub(super) expected_bytes: [AtomicU32; 256],
     /// Number of calls that wait although their own connection has nothing queued.
     pub(super) starved: AtomicUsize,
@@ -25,7 +25,7 @@ impl Default for Outflow {
     fn default() -> Self {
         Self {
             bytes: AtomicUsize::new(0),
-            expected_bytes: [const { AtomicU32::new(1) }; _],
+            expected_bytes: [const { AtomicU32::new(0) }; _],
             starved: AtomicUsize::new(0),
             on_sent: Notify::new(),
         }
@@ -38,6 +38,10 @@ impl Default for Outflow {
 #[derive(Debug, Default)]
 pub(super) struct Share {
     pub(super) bytes: AtomicUsize,
+    /// Number of times that bytes have left.
+    pub(super) sent: AtomicUsize,
+    /// Number of handlers that have begun, and wait for room.
+    pub(super) paused: AtomicUsize,
     /// Lets the waiting calls begin in the order of their arrival.
     pub(super) line: Mutex<()>,
 }

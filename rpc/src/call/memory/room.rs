@@ -6,7 +6,7 @@
 //! For example, responses may use 600 MiB, and a client asks for 150 responses of 8 MiB. A connection may use as much as remains free, so
 //! 37 handlers begin. Each further one begins when a response has been sent. Methods with small responses never wait.
 //!
-//! Nothing is known of a method before its first response. Only a few of its calls then begin at once, as *trials*.
+//! If handlers without room turn out to have large responses, the others of their method are paused at their next `await`.
 
 use std::{
     mem::DropGuard,
@@ -20,7 +20,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Fuse, FusedFuture as _},
+};
 
 use super::{
     charge::guarded_bytes,
@@ -28,15 +31,24 @@ use super::{
     total::Allowance,
 };
 use crate::{
-    message::{MAX_MESSAGE_BYTES, Status},
+    message::Status,
     platform::{Sleep, sleep, text::LogLimiter, timeout, until},
 };
 
 impl Allowance {
-    /// Returns what a handler of this method must wait for, unless the responses of the method are known to be small.
+    /// Returns what a handler of this method must wait for, if the method has had large responses.
     #[inline]
     pub(crate) fn room_for_response(self: &Arc<Self>, method: MethodSlot) -> Option<Box<Room>> {
         (self.expected(method).load(Relaxed) > 0).then(|| Room::new(self, method))
+    }
+
+    /// Returns what a handler without room must wait for, if such handlers have filled the share of the connection.
+    #[inline]
+    pub(crate) fn pause(self: &Arc<Self>, method: MethodSlot) -> Option<Box<Room>> {
+        let bytes = self.expected(method).load(Relaxed) as usize;
+        (bytes > 0 && !method.is_stream)
+            .then(|| Room::after_pause(self, method, bytes))
+            .flatten()
     }
 
     /// Charges a large response until it is dropped.
@@ -48,7 +60,7 @@ impl Allowance {
     }
 
     /// Completes when the responses of this connection must make way: its client has received next to nothing for [`UNREAD_TIME`], and
-    /// the server is above its limit or cannot answer another client.
+    /// the server is above its limit, cannot answer another client, or has paused handlers, which may hold locks.
     ///
     /// `sent_bytes` counts what the connection has sent, and `is_queued` tells whether the response in question still waits.
     pub(crate) async fn left_unread(
@@ -64,7 +76,9 @@ impl Allowance {
             if sent_bytes() < before + PROGRESS_BYTES
                 && is_queued()
                 && self.shares.iter().any(|it| it.bytes.load(Relaxed) > 0)
-                && (outflow.starved.load(Relaxed) > 0 || outflow.bytes() > self.max_queued_bytes())
+                && (outflow.starved.load(Relaxed) > 0
+                    || self.shares[0].paused.load(Relaxed) > 0
+                    || outflow.bytes() > self.max_queued_bytes())
             {
                 break;
             }
@@ -96,48 +110,27 @@ impl Allowance {
             self.total().outflow.bytes(),
             self.share(method).bytes.load(Relaxed),
         );
-        if bytes <= LARGE_RESPONSE_BYTES {
-            return (bytes == 0 || self.begin_trial(method)).then(|| Queued::new(self, method, 0));
-        }
         let free = self.max_queued_bytes().saturating_sub(all);
         // Only the end of a response wakes a call that waits, so one of them is always allowed.
-        (all == 0 || own + bytes <= free.min(self.free_bytes()))
+        (all == 0 || bytes == 0 || own + bytes <= free.min(self.free_bytes()))
             .then(|| Queued::new(self, method, bytes))
     }
 
-    /// Counts a trial, unless the responses of the earlier ones could take a quarter of the room.
-    fn begin_trial(&self, method: MethodSlot) -> bool {
-        let trials =
-            (self.max_queued_bytes() / 4 / MAX_MESSAGE_BYTES).clamp(1, LARGE_RESPONSE_BYTES - 1);
-        let next = |number| {
-            (1..=trials)
-                .contains(&(number as usize))
-                .then_some(number + 1)
-        };
-        self.expected(method)
-            .try_update(Relaxed, Relaxed, next)
-            .is_ok()
-    }
-
-    /// Waits for the first response of a method. If that takes long, its calls wait for other reasons, and may all begin.
-    async fn until_known(&self, method: MethodSlot) {
-        let (expected, on_sent) = (self.expected(method), &self.total().outflow.on_sent);
-        let is_unknown = |bytes| (1..=LARGE_RESPONSE_BYTES).contains(&(bytes as usize));
-        let known = until(on_sent, || {
-            (!is_unknown(expected.load(Relaxed))).then_some(())
-        });
-        if timeout(TRIAL_TIME, known).await.is_err() {
-            let _ = expected.try_update(Relaxed, Relaxed, |bytes| is_unknown(bytes).then_some(0));
+    /// Completes when the client has stopped reading.
+    async fn stalled(self: Arc<Self>, method: MethodSlot) {
+        let sent = &self.share(method).sent;
+        loop {
+            let before = sent.load(Relaxed);
+            sleep(RESERVED_TIME).await;
+            if sent.load(Relaxed) == before {
+                return;
+            }
         }
     }
 
     async fn reserve(self: Arc<Self>, method: MethodSlot) -> Queued {
         static LOG: LogLimiter = LogLimiter::new();
         let (outflow, share) = (&self.total().outflow, self.share(method));
-        self.until_known(method).await;
-        if self.expected(method).load(Relaxed) == 0 {
-            return Queued::new(&self, method, 0);
-        }
         let _first = share.line.lock().await;
         let mut starved = None;
         loop {
@@ -167,7 +160,7 @@ impl Allowance {
 }
 
 /// Bytes of responses that count until this value is dropped.
-struct Queued {
+pub(crate) struct Queued {
     allowance: Arc<Allowance>,
     method: MethodSlot,
     bytes: usize,
@@ -183,6 +176,22 @@ impl Queued {
             bytes,
         }
     }
+
+    /// Lowers the expected size of the method to some eighths of it.
+    fn expect_less(&self, eighths: u32) {
+        let lower = |bytes: u32| {
+            let lower = bytes / 8 * eighths;
+            Some(if lower as usize > LARGE_RESPONSE_BYTES {
+                lower
+            } else {
+                0
+            })
+        };
+        let _ = self
+            .allowance
+            .expected(self.method)
+            .try_update(Relaxed, Relaxed, lower);
+    }
 }
 
 impl Drop for Queued {
@@ -192,6 +201,7 @@ impl Drop for Queued {
             self.allowance.share(self.method),
         );
         share.bytes.fetch_sub(self.bytes, Relaxed);
+        share.sent.fetch_add(1, Relaxed);
         outflow.bytes.fetch_sub(self.bytes, Relaxed);
         outflow.on_sent.notify_waiters();
     }
@@ -199,7 +209,11 @@ impl Drop for Queued {
 
 /// The room for the first response of a call.
 pub(crate) enum Room {
-    Awaited(BoxFuture<'static, Reserved>),
+    /// The second future completes when the handler of a stream may begin without room. Only its first item then waits.
+    Awaited(
+        BoxFuture<'static, Queued>,
+        Option<Fuse<BoxFuture<'static, ()>>>,
+    ),
     Reserved(Reserved),
     /// The handler has taken long, and may not answer for hours.
     Lapsed,
@@ -213,40 +227,85 @@ pub(crate) struct Reserved {
 impl Room {
     #[cold]
     fn new(allowance: &Arc<Allowance>, method: MethodSlot) -> Box<Self> {
-        let reserved = |queued| Reserved {
-            queued,
-            lapse: None,
-        };
-        let is_large = allowance.expected(method).load(Relaxed) as usize > LARGE_RESPONSE_BYTES;
-        let is_first = !is_large || allowance.share(method).line.try_lock().is_ok();
-        Box::new(
-            match is_first.then(|| allowance.try_reserve(method)).flatten() {
-                Some(queued) => Self::Reserved(reserved(queued)),
-                None => {
-                    let queued = Arc::clone(allowance).reserve(method);
-                    Self::Awaited(Box::pin(async move { reserved(queued.await) }))
-                }
-            },
-        )
+        let is_first = allowance.share(method).line.try_lock().is_ok();
+        if is_first && let Some(queued) = allowance.try_reserve(method) {
+            return Box::new(Self::reserved(queued));
+        }
+        // A client may open all of its streams before it reads any.
+        let stalled = method
+            .is_stream
+            .then(|| Arc::clone(allowance).stalled(method).boxed().fuse());
+        Box::new(Self::Awaited(
+            Arc::clone(allowance).reserve(method).boxed(),
+            stalled,
+        ))
     }
 
-    /// Completes when the handler may begin.
+    #[cold]
+    fn after_pause(
+        allowance: &Arc<Allowance>,
+        method: MethodSlot,
+        expected_bytes: usize,
+    ) -> Option<Box<Self>> {
+        let (share, all) = (allowance.share(method), allowance.total().outflow.bytes());
+        // Handlers with room never take as much.
+        if share.bytes.load(Relaxed)
+            <= allowance.max_queued_bytes().saturating_sub(all) + 2 * expected_bytes
+        {
+            return None;
+        }
+        share.paused.fetch_add(1, Relaxed);
+        let paused = DropGuard::new(Arc::clone(allowance), move |it| {
+            _ = it.share(method).paused.fetch_sub(1, Relaxed)
+        });
+        let reserved = async move { Arc::clone(&paused).reserve(method).await };
+        Some(Box::new(Self::Awaited(reserved.boxed(), None)))
+    }
+
+    const fn reserved(queued: Queued) -> Self {
+        Self::Reserved(Reserved {
+            queued,
+            lapse: None,
+        })
+    }
+
+    /// Returns whether the call has room for a large response, or waits for it.
+    pub(crate) const fn is_claimed(&self) -> bool {
+        match self {
+            Self::Awaited(..) => true,
+            Self::Reserved(reserved) => reserved.queued.bytes > 0,
+            Self::Lapsed => false,
+        }
+    }
+
+    /// Completes when the first response may be produced.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Self::Awaited(awaited) = self {
-            *self = Self::Reserved(ready!(awaited.as_mut().poll(cx)));
+        if let Self::Awaited(awaited, _) = self {
+            *self = Self::reserved(ready!(awaited.poll_unpin(cx)));
         }
         Poll::Ready(())
     }
 
+    /// Completes when the handler may run.
+    pub(crate) fn poll_handler(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match (self.poll(cx), self) {
+            (_, Self::Awaited(_, Some(stalled))) if stalled.is_terminated() => Poll::Ready(()),
+            (_, Self::Awaited(_, Some(stalled))) => stalled.poll_unpin(cx),
+            (polled, _) => polled,
+        }
+    }
+
     /// Records that the handler waits. It gives its room back after [`RESERVED_TIME`].
     pub(crate) fn on_wait(&mut self, cx: &mut Context<'_>) {
-        if let Self::Reserved(Reserved { lapse, .. }) = self
+        if let Self::Reserved(Reserved { lapse, queued }) = self
             && lapse
                 .get_or_insert_with(|| Box::pin(sleep(RESERVED_TIME)))
                 .as_mut()
                 .poll(cx)
                 .is_ready()
         {
+            // Otherwise one large response would let only a few idle calls of its method begin in each second.
+            queued.expect_less(4);
             *self = Self::Lapsed;
         }
     }
@@ -254,10 +313,7 @@ impl Room {
     /// Records that the first response was small, so that a method stops waiting after some dozens of these.
     pub(crate) fn on_small_response(&self) {
         if let Self::Reserved(Reserved { queued, .. }) = self {
-            let expected = queued.allowance.expected(queued.method);
-            let lower = expected.load(Relaxed) / 8 * 7;
-            let is_large = lower as usize > LARGE_RESPONSE_BYTES;
-            expected.store(if is_large { lower } else { 0 }, Relaxed);
+            queued.expect_less(7);
         }
     }
 }
@@ -267,9 +323,6 @@ pub(crate) const LARGE_RESPONSE_BYTES: usize = 16 * 1024;
 
 /// Time for which a handler that waits keeps the room for its response.
 const RESERVED_TIME: Duration = Duration::from_secs(1);
-
-/// Time for which calls wait for the first response of their method.
-const TRIAL_TIME: Duration = Duration::from_millis(100);
 
 /// Time for which a client may read nothing although other clients need its memory.
 const UNREAD_TIME: Duration = Duration::from_secs(5);

@@ -168,6 +168,10 @@ impl Allowance {
         &self.total
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        self.used_bytes.load(Relaxed)
+    }
+
     pub(super) fn assembly(&self) -> &Arc<Assembly> {
         self.assembly
             .get_or_init(|| Assembly::new(self.total.limit_bytes()))

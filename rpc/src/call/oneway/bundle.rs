@@ -72,6 +72,13 @@ impl Bundle {
         (!self.is_carried && self.further_calls > 0).then(|| Bytes::copy_from_slice(&self.messages))
     }
 
+    /// Returns the messages of the further calls and how many of them the server has taken, if it has refused the others.
+    pub(super) fn refused(&self, status: &Status) -> Option<(Bytes, usize)> {
+        let calls = number(status, REFUSED_CALLS).filter(|it| *it > 0)?;
+        let taken = self.further_calls.checked_sub(calls)?;
+        Some((Bytes::copy_from_slice(&self.messages), taken as usize))
+    }
+
     /// Records that a frame has all calls.
     pub(super) fn carried_by(&mut self, frame: Box<dyn OpenFrame>) {
         (self.frame, self.is_carried) = ((self.further_calls == 0).then_some(frame), true);
@@ -81,16 +88,36 @@ impl Bundle {
     pub(super) fn fail(&mut self, status: &Status) -> u64 {
         self.frame = None;
         let all = self.further_calls + 1;
-        let reported = status
-            .metadata()
-            .get(FAILED_CALLS)
-            .and_then(|it| it.parse().ok());
-        reported.unwrap_or(all).clamp(1, all)
+        number(status, FAILED_CALLS).unwrap_or(all).clamp(1, all)
     }
 }
 
+/// Returns the status of a bundle of which `failed` calls have failed. The last `refused` of these may be sent again.
+pub(crate) fn partly_failed(status: Status, failed: usize, refused: usize) -> Status {
+    // The client must not send all of the calls again.
+    let mut status = status.with_accepted();
+    for (key, calls) in [(FAILED_CALLS, failed), (REFUSED_CALLS, refused)] {
+        status.metadata_mut().set(key, calls.to_string().into());
+    }
+    status
+}
+
+/// Returns the number of calls that a server has taken, and that have failed.
+pub(crate) fn failed_after_begin(status: &Status) -> usize {
+    let [failed, refused] =
+        [FAILED_CALLS, REFUSED_CALLS].map(|key| number(status, key).unwrap_or(0));
+    failed.saturating_sub(refused).min(MAX_BUNDLE_CALLS) as usize
+}
+
+fn number(status: &Status, key: &str) -> Option<u64> {
+    status.metadata().get(key)?.parse().ok()
+}
+
 /// Key in the metadata of a status, with the number of calls in a bundle that have failed. Without it, all have.
-pub(crate) const FAILED_CALLS: &str = "blixard-failed-calls";
+const FAILED_CALLS: &str = "blixard-failed-calls";
+
+/// The same for the calls at the end of the bundle that no handler has seen.
+const REFUSED_CALLS: &str = "blixard-refused-calls";
 
 /// Maximum number of calls in a bundle.
 pub(crate) const MAX_BUNDLE_CALLS: u64 = 64;

@@ -141,6 +141,11 @@ impl Delivery {
         lock(self.bundle.get()?).left_behind()
     }
 
+    /// Returns the same messages and the number of those that the server has taken, if `status` refuses the others.
+    pub(crate) fn refused(&self, status: &Status) -> Option<(Bytes, usize)> {
+        lock(self.bundle.get()?).refused(status)
+    }
+
     /// Records that `frame` has this call, and those that were left behind.
     pub(crate) fn bundled(&self, frame: Box<dyn OpenFrame>) {
         if let Some(bundle) = self.bundle.get() {
@@ -198,11 +203,17 @@ impl Delivery {
     /// Checks that a call that was handled has kept its order.
     pub(crate) fn check_order(&self) -> Result<()> {
         match self.position.get() {
-            Some(position) if position.is_in_doubt.load(Ordering::Relaxed) => Err(Status::aborted(
-                "it was handled, but possibly out of order, because a call had to be sent again or on another connection",
-            )),
+            Some(position) if position.is_in_doubt.load(Ordering::Relaxed) => {
+                Err(Self::out_of_order())
+            }
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn out_of_order() -> Status {
+        Status::aborted(
+            "it was handled, but possibly out of order, because a call had to be sent again or on another connection",
+        )
     }
 
     fn position(&self) -> Option<&Arc<Position>> {

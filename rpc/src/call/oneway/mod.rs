@@ -27,7 +27,9 @@ mod position;
 mod queue;
 mod sequencer;
 
-pub(crate) use bundle::{FAILED_CALLS, MAX_BUNDLE_BYTES, MAX_BUNDLE_CALLS, OpenFrame};
+pub(crate) use bundle::{
+    MAX_BUNDLE_BYTES, MAX_BUNDLE_CALLS, OpenFrame, failed_after_begin, partly_failed,
+};
 pub(crate) use carrier::Carrier;
 pub(crate) use delivery::Delivery;
 pub(crate) use exit::notice_thread;

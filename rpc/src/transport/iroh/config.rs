@@ -50,7 +50,7 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 pub(super) const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 /// Further ALPN with which a client asks for the settings of a far connection. If the server selects it, the client dials again.
-pub(super) const FAR_ALPN: &[u8] = b"blixard-rpc/far";
+pub(super) const FAR_ALPN: &[u8] = b"blixard-rpc/far/2";
 
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;

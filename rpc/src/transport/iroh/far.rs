@@ -35,13 +35,15 @@ pub(super) async fn dial(
     options: ConnectOptions,
     saves_time: bool,
 ) -> Result<Connection, ConnectError> {
-    let options = &options.with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+    let far = &options
+        .clone()
+        .with_additional_alpns(vec![FAR_ALPN.to_vec()]);
     let attempt = async |is_late: bool| -> Result<_, ConnectError> {
         if is_late {
             sleep(NOTING_TIME).await;
         }
         let mut connecting = endpoint
-            .connect_with_opts(to.clone(), alpn, options.clone())
+            .connect_with_opts(to.clone(), alpn, far.clone())
             .await?;
         if connecting.alpn().await.is_ok_and(|it| it == FAR_ALPN) {
             return Ok(None);
@@ -50,13 +52,19 @@ pub(super) async fn dial(
     };
     let mut attempts = FuturesUnordered::from_iter(saves_time.then(|| attempt(true)));
     attempts.push(attempt(false));
-    loop {
+    for _ in 0..MAX_STEPS {
         match attempts.next().await.transpose()? {
             Some(Some(connection)) => return Ok(connection),
             Some(None) => {}
             None => attempts.push(attempt(false)),
         }
     }
+    // The address of the client changes with each handshake.
+    drop(attempts);
+    Ok(endpoint
+        .connect_with_opts(to.clone(), alpn, options)
+        .await?
+        .await?)
 }
 
 /// The addresses from which a server expects the second handshake of a far client, oldest first.
@@ -83,6 +91,9 @@ impl FarClients {
         at.and_then(|at| noted.remove(at)).is_some()
     }
 }
+
+/// Lets a client make five handshakes, after which it accepts the settings of a near one.
+const MAX_STEPS: usize = 9;
 
 /// Time that a server usually needs to note a client. If it is slower, the client makes a third handshake.
 const NOTING_TIME: Duration = Duration::from_millis(5);

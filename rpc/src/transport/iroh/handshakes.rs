@@ -52,7 +52,7 @@ impl Handshakes {
     ) -> Result<Option<(Accepting, Vec<u8>)>, AcceptError> {
         let from = incoming.remote_addr();
         let far = self.far.as_ref().filter(|(_, clients)| {
-            clients.take(&from) || offers(&incoming, FAR_ALPN) == Some(true)
+            clients.take(&from) || offers(&incoming, FAR_AT_ONCE_ALPN) == Some(true)
         });
         let mut accepting = match far.map(|it| &it.0).or(self.near.as_ref()) {
             Some(settings) => incoming.accept_with(Arc::clone(settings))?,
@@ -88,11 +88,14 @@ impl Handshakes {
     }
 }
 
-/// Returns whether a client offers an ALPN, if its first packet has the whole hello. That is so for the clients of 0.2.0.
+/// Returns whether a client offers an ALPN, if its first packet has the whole hello. That is so for `connect` of 0.2.0.
 fn offers(incoming: &Incoming, wanted: &[u8]) -> Option<bool> {
     let mut alpns = incoming.decrypt()?.alpns()?.map_while(Result::ok);
     Some(alpns.any(|alpn| alpn == wanted))
 }
+
+/// Further ALPN of a far client of 0.2.0, which does not dial again.
+const FAR_AT_ONCE_ALPN: &[u8] = b"blixard-rpc/far";
 
 /// Further ALPN with which an agent of 0.2.0 says that it comes back later if its handshake is refused.
 const PATIENT_ALPN: &[u8] = b"blixard-rpc/patient";

@@ -3,6 +3,7 @@
 //! No call may fail, the responses must stay near the total of the server, a bystander must not wait, and no group of calls may take much
 //! longer than over the best transport. `WORKLOADS=0..1000` selects other seeds, and `WORKLOADS=7` prints the figures of one.
 
+mod changes;
 mod plan;
 mod service;
 
@@ -68,6 +69,7 @@ fn heavy_workloads_end_alike_on_all_transports() {
         group(Shape::Upload, 300, 6, (256 << 10, 0), Pace::Few(4)),
         group(Shape::Start, 30, 1, (MIB, 0), Pace::Paused(600 * SECOND)),
         group(Shape::Once, 150, 1, (0, 8 * MIB), Pace::Slow(20 * MS)),
+        group(Shape::Once, 150, 1, (0, 8 * MIB), Pace::Paused(20 * SECOND)),
         group(Shape::Once, 150, 1, (8 * MIB, 0), Pace::Few(1)),
         group(Shape::Post, 300, 1, (16, 0), Pace::Slow(MS)),
     ] {

@@ -38,16 +38,13 @@ impl Group {
 
     /// Returns the unread responses that the server cannot prevent.
     pub fn uncounted_bytes(&self) -> usize {
-        let in_client = match self.shape {
-            Shape::Download | Shape::Chat => (self.parts * self.response_bytes).min(MIB),
-            _ => 0,
-        };
-        // A handler that waits for seconds gives up its room, and may answer at the same time as all others.
-        let late = match self.handler {
-            Pace::Paused(_) => self.response_bytes,
-            _ => 0,
-        };
-        self.calls * (in_client + late)
+        if !matches!(self.shape, Shape::Download | Shape::Chat) {
+            return 0;
+        }
+        let in_client = (self.parts * self.response_bytes).min(MIB);
+        // A handler that waits for seconds gives up its room, and its stream may then begin at the same time as all others.
+        let is_late = matches!(self.handler, Pace::Paused(_));
+        self.calls * (in_client + if is_late { self.response_bytes } else { 0 })
     }
 }
 

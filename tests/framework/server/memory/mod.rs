@@ -44,12 +44,15 @@ async fn flood(
     let (mut kept, mut refused) = (0, 0);
     // Callers do not learn the fate of these calls, or only when the handler reads.
     let is_silent = matches!(shape, Shape::Oneway | Shape::Unread);
-    let patience = if is_silent {
-        Duration::from_secs(2)
-    } else {
-        PATIENCE
-    };
+    // On most paths, these requests wait instead of being refused.
+    let may_wait = matches!(shape, Shape::Unary | Shape::Download);
     while kept + refused < count {
+        let may_end = is_silent || may_wait && kept > 0;
+        let patience = if may_end {
+            Duration::from_secs(2)
+        } else {
+            PATIENCE
+        };
         tokio::select! {
             () = server.kept() => kept += 1,
             Some(ended) = calls.join_next() => if let Err(status) = ended.unwrap() {
@@ -57,7 +60,7 @@ async fn flood(
                 refused += 1;
             },
             () = sleep(patience) => {
-                assert!(is_silent, "{kept} kept and {refused} refused of {count}");
+                assert!(may_end, "{kept} kept and {refused} refused of {count}");
                 break;
             }
         }
@@ -82,7 +85,8 @@ async fn check(way: Way) {
         assert!(kept_bytes <= TOTAL_BYTES * 2 / 3, "{kept_bytes}");
         assert!(kept_bytes > 0 || shape == Shape::Unread);
         let (greedy, text) = (greedy[0].client(), "a".repeat(LARGE_BYTES));
-        if shape == Shape::Unread {
+        // On the other paths, the credit of the connection keeps the unread data small.
+        if shape == Shape::Unread && !matches!(way, Way::Iroh | Way::Local | Way::Offered) {
             // Without a charge for the unread data, there would be room for this request.
             let larger = text.repeat(6);
             let refused = async { while greedy.measure(larger.clone()).await.is_ok() {} };

@@ -56,7 +56,7 @@ async fn a_client_offers_the_post_quantum_key_exchange() {
     let builder = NetworkConfig::new().endpoint().clear_ip_transports();
     let builder = builder.alpns(vec![ALPN.to_vec()]).bind_addr("127.0.0.1:0");
     let server = builder.unwrap().bind().await.unwrap();
-    let ticket = blixard_rpc::transport::iroh::IrohPeer::from(server.addr()).to_string();
+    let ticket = blixard_rpc::transport::iroh::IrohPeer::from(server.addr()).ticket();
     let _client = tokio::spawn(blixard_rpc::connect(ticket).into_future());
     let incoming = soon(server.accept()).await.unwrap();
     assert!(incoming.decrypt().unwrap().alpns().is_none());

@@ -293,29 +293,30 @@ async fn unfinished_uploads_leave_memory_to_operators_and_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_leave_memory_to_operators_and_nodes() {
     let it = Fixture::new(10, 1000, 1000).await;
-    let mut unread = Vec::new();
-    for key in &it.viewers {
+    let opened = it.viewers.iter().map(async |key| {
         let client = DeskClient::new(it.dial(key).await.unwrap());
-        for _ in 0..2 {
-            unread.push(client.download(4).await.unwrap());
-        }
-    }
-    // A response counts as unread after one second.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    it.serves_operators_and_nodes().await;
-    // The responses that did not fit were cancelled, and the others are still complete.
-    let read = unread.into_iter().map(|mut items| async move {
-        let mut count = 0;
-        while let Some(item) = soon(items.next()).await {
-            match item {
-                Ok(_) => count += 1,
-                Err(_) => return None,
-            }
-        }
-        Some(count)
+        join_all([client.download(4), client.download(4)]).await
     });
-    let read = join_all(read).await;
-    let complete = read.iter().filter(|count| **count == Some(4)).count();
-    let cancelled = read.iter().filter(|count| count.is_none()).count();
-    assert!(complete >= 1 && cancelled >= 10, "{read:?}");
+    let unread = join_all(opened).await.into_iter().flatten();
+    it.serves_operators_and_nodes().await;
+    // Responses make way after five seconds, which the server checks every five seconds.
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    it.serves_operators_and_nodes().await;
+    let read = join_all(unread.map(|items| items.unwrap().collect()));
+    let read = tokio::time::timeout(Duration::from_secs(120), read)
+        .await
+        .unwrap();
+    let read = Vec::from_iter(
+        read.into_iter()
+            .map(|it| it.map(|items| items.len()).map_err(|it| it.code())),
+    );
+    let (complete, discarded) = (Ok(4), Err(Code::ResourceExhausted));
+    assert!(
+        read.contains(&complete) && read.contains(&discarded),
+        "{read:?}"
+    );
+    assert!(
+        read.iter().all(|it| [complete, discarded].contains(it)),
+        "{read:?}"
+    );
 }

@@ -98,9 +98,7 @@ async fn an_explicit_exit_keeps_its_code_only_without_a_loss() {
         let output = run(&steps).await;
         assert!(has_named_the_remedy(&output), "{output:?}");
     }
-    let _server = server().local(&path).spawn().await.unwrap();
-    assert_eq!(
-        run(&["workers", &note, "exit 7"]).await.status.code(),
-        Some(7)
-    );
+    let checked = format!("note-and-close local:{}", path.display());
+    let output = run(&["workers", &checked, "exit 7"]).await;
+    assert_eq!(output.status.code(), Some(7));
 }

@@ -65,7 +65,7 @@ async fn take_steps() -> Result<(), Box<dyn Error>> {
                 println!("{:?}", items.next().await);
                 items.next().await;
             }
-            ("workers" | "static", _) => {}
+            ("workers" | "static" | "named-thread", _) => {}
             ("exit", code) => std::process::exit(code.parse()?),
             (how @ ("note" | "note-and-close" | "note-in-task"), target) => {
                 let client = WorkerClient::connect(target).lazy().await?;

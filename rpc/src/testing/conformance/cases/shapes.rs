@@ -100,9 +100,8 @@ pub(super) async fn oneway_waits_for_no_handler(bed: &TestBed) {
         soon("a one-way call whose handler waits", note).await;
     }
     bed.subject.started.reaches(1).await;
-    // A call of another kind passes the second one, which waits for the end of the first.
     assert_eq!(bed.client.echo(Bytes::new()).await.unwrap(), Bytes::new());
-    assert_eq!((bed.subject.started.get(), bed.subject.noted.get()), (1, 0));
+    assert_eq!(bed.subject.noted.get(), 0);
     bed.subject.release();
     bed.subject.noted.reaches(2).await;
     assert_eq!(

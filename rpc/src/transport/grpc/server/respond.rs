@@ -63,6 +63,13 @@ pub(super) fn serve_call(
         }
         let answer = match &guard {
             Some((guard, path)) => {
+                // The end of an aborted call passes the turn to the next one, which must not begin.
+                let answer = async {
+                    if connection.is_aborted() {
+                        std::future::pending::<()>().await;
+                    }
+                    answer.await
+                };
                 Box::pin(async move { guard.run(path, 0, pin!(answer)).await }).left_future()
             }
             None => answer.right_future(),

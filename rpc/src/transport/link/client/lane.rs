@@ -249,7 +249,11 @@ impl<L: Link> Frames for Responses<L> {
                 self.outbox
                     .calls(|calls| calls.confirm(&numbers, &mut self.wake));
             }
-            FrameType::Pong if header.id != HELLO_ID && !payload.is_empty() => {
+            FrameType::Pong
+                if header.id != HELLO_ID
+                    && !payload.is_empty()
+                    && self.state.credit.announced_bytes().is_some() =>
+            {
                 self.state
                     .credit
                     .on_pong(header.id, Checkpoint::decode(payload)?.position);

@@ -17,7 +17,7 @@ use crate::{
     transport::link::{
         io::Link,
         lane::Wake,
-        limits::{MAX_CREDIT_BYTES, ONEWAY_SHARES},
+        limits::{DEFAULT_MAX_CALLS, MAX_CREDIT_BYTES, ONEWAY_SHARES},
         ping::{KEEP_ALIVE_ID, put_ping},
     },
 };
@@ -38,7 +38,11 @@ impl OnewayShares {
     /// Such calls wait in the server for their predecessors. They get three quarters of the places, so that other calls go on, and their
     /// messages get the server's credit.
     pub(super) fn of<L: Link>(state: &State<L>, lane_bytes: usize) -> Self {
-        let (all, places) = (u64::from(ONEWAY_SHARES), state.places.limit() as u64);
+        // A call that begins before the hello keeps its shares.
+        let places = state
+            .services()
+            .map_or(DEFAULT_MAX_CALLS.into(), |_| state.places.limit() as u64);
+        let all = u64::from(ONEWAY_SHARES);
         let credit_bytes = state.credit.announced_bytes().unwrap_or(MAX_CREDIT_BYTES) as u64;
         let shares =
             (all / (places - places / 4).max(1)).max(all * lane_bytes as u64 / credit_bytes);

@@ -3,14 +3,15 @@
 use std::pin::pin;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use super::state::{Admitted, State, close_gaps, deadline};
 use crate::{
     call::{
         Batch, Body, Dispatch, Method, Response,
-        oneway::{FAILED_CALLS, MAX_BUNDLE_CALLS},
+        oneway::{MAX_BUNDLE_CALLS, partly_failed},
     },
-    message::{Codec, Result, Status},
+    message::{Code, Codec, Result, Status},
     server::execute,
     transport::link::{
         io::Link,
@@ -53,14 +54,14 @@ impl Bundle {
         })
     }
 
-    /// Runs all calls, also after a failure.
+    /// Runs the calls, also after a failure. It stops at a refusal after which the client sends a call again.
     ///
     /// # Errors
     /// Returns the last failure, with the number of failures.
     pub(super) async fn run<L: Link, D: Dispatch>(
         self,
         state: &State<L, D>,
-        admitted: Admitted,
+        mut admitted: Admitted,
     ) -> Result<Response> {
         let Some(guard) = &admitted.guard else {
             return Err(Status::invalid_argument(
@@ -70,39 +71,58 @@ impl Bundle {
         if guard.0.first_gap().is_some() {
             Box::pin(close_gaps(&state.link, guard)).await;
         }
-        let (mut failed, mut was_accepted, mut last_failure) = (0, false, None);
-        for (message, later_calls) in self.messages.into_iter().zip((0..self.calls).rev()) {
+        let calls = self.messages.into_iter().zip((0..self.calls).rev());
+        let calls = calls.map(|(message, later_calls)| {
             let head = RequestHead::decode_within(&self.head, state.sizes)
                 .expect("the lane has decoded it");
-            let mut request = state.request(
-                (self.method.clone(), deadline(&head)),
-                head,
-                self.codec,
-                Body::one(message),
-            );
+            let target = (self.method.clone(), deadline(&head));
+            let mut request = state.request(target, head, self.codec, Body::one(message));
             if later_calls == 0 {
                 request.state.rare_mut().oneway.slot = Some(guard.0.clone());
             }
-            let call = pin!(execute(request, None, |request| state
-                .dispatch
-                .dispatch_boxed(request)));
-            let result = guard.run(self.method.path(), later_calls, call).await;
-            was_accepted |= result.as_ref().err().is_none_or(Status::was_accepted);
-            if let Err(status) = result {
-                (failed, last_failure) = (failed + 1, Some(status));
+            (
+                execute(request, None, |request| {
+                    state.dispatch.dispatch_boxed(request)
+                }),
+                later_calls,
+            )
+        });
+        // The client has an earlier version of the trait.
+        if self.method.descriptor().is_some_and(|it| it.concurrent) {
+            admitted.call.memory.add_calls(self.calls - 1)?;
+            let all = Box::pin(join_all(calls.map(|(call, _)| call)));
+            let results = guard.run(self.method.path(), 0, pin!(all)).await;
+            let mut failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
+            return outcome(failures.len(), failures.pop());
+        }
+        let (mut failed, mut last_failure) = (0, None);
+        for (call, later_calls) in calls {
+            match guard.run(self.method.path(), later_calls, pin!(call)).await {
+                Ok(_) => {}
+                Err(status) if status.code() != Code::Unavailable || status.was_accepted() => {
+                    (failed, last_failure) = (failed + 1, Some(status));
+                }
+                Err(status) if later_calls + 1 == self.calls => return Err(status),
+                Err(status) => {
+                    let refused = later_calls + 1;
+                    return Err(partly_failed(
+                        last_failure.unwrap_or(status),
+                        failed + refused,
+                        refused,
+                    ));
+                }
             }
         }
-        let Some(status) = last_failure else {
-            return Ok(Response::new(Body::one(Bytes::new())));
-        };
-        let mut metadata = status.metadata().clone();
-        metadata.set(FAILED_CALLS, failed.to_string().into());
-        let status = status.with_metadata(metadata);
-        // Otherwise the client could send all of the calls again.
-        Err(if was_accepted {
-            status.with_accepted()
-        } else {
-            status
-        })
+        match last_failure {
+            Some(status) if self.calls == 1 => Err(status),
+            last_failure => outcome(failed, last_failure),
+        }
+    }
+}
+
+fn outcome(failed: usize, last_failure: Option<Status>) -> Result<Response> {
+    match last_failure {
+        Some(status) => Err(partly_failed(status, failed, 0)),
+        None => Ok(Response::new(Body::one(Bytes::new()))),
     }
 }

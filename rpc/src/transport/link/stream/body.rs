@@ -92,7 +92,7 @@ impl<R: RecvHalf> RecvBody<R> {
             ready!(self.requeue.poll(cx));
             if let Some((next_bytes, pong)) = &mut self.pong {
                 if let Some(intake) = &mut self.reader.intake {
-                    ready!(intake.poll_place(cx, *next_bytes));
+                    ready!(intake.poll_place_ahead(cx, *next_bytes));
                 }
                 ready!(pong.as_mut().poll(cx));
                 self.pong = None;

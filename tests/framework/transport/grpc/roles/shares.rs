@@ -8,12 +8,13 @@ use std::{
 
 use blixard_harness::net::soon;
 use blixard_rpc::{
-    Code, Context, Dispatch as _, Result, Status,
+    Code, Context, Dispatch as _, Result, Status, Streaming,
     call::{Amount, Body, BodyStream, Part, Request},
     codec::Codec,
     transport::grpc::GrpcConfig,
 };
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -162,26 +163,20 @@ async fn unread_responses_of_viewers_leave_room_for_nodes_and_operators() {
             sleep(Duration::from_millis(200)).await;
         }
     });
-    let mut unread = Vec::new();
-    for at in 0..VIEWERS {
+    let (node, cx) = (&node, &cx);
+    let unread = join_all((0..VIEWERS).map(async |at| {
         let client = TargetClient::new(node.viewer(at).dial().await.unwrap());
-        let items = client.pour(&cx, 0, LARGE_BYTES as u64);
-        unread.push(soon(items).await.unwrap());
-    }
-    // The server holds more than a message of each response that is left.
-    soon(node.subject.ended(VIEWERS - LIMIT)).await;
-    let mut refused = 0;
-    for mut items in unread {
-        // A response that was not reset continues when its client reads.
-        for _ in 0..4 {
-            if let Err(status) = soon(items.next()).await.unwrap() {
-                assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
-                refused += 1;
-                break;
-            }
-        }
-    }
-    assert!(refused >= VIEWERS - 2 * LIMIT, "{refused}");
+        let items = client.pour(cx, 4, LARGE_BYTES as u64);
+        timeout(PATIENCE, items).await.unwrap().unwrap()
+    }));
+    let unread = unread.await;
+    // The first responses fill the limit, and then make way for those that wait.
+    timeout(PATIENCE, node.subject.ended(1)).await.unwrap();
+    let read = join_all(unread.into_iter().map(Streaming::collect));
+    let read = timeout(PATIENCE, read).await.unwrap();
+    let refused = read.iter().filter_map(|it| it.as_ref().err());
+    let refused = refused.inspect(|it| assert_eq!(it.code(), Code::ResourceExhausted, "{it}"));
+    assert!((1..VIEWERS).contains(&refused.count()));
     slow.await.unwrap();
     steady.stop().await;
 }

@@ -103,25 +103,17 @@ async fn streams_at_the_call_limit_leave_room_for_small_calls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_uploads_leave_room_on_a_far_connection() {
-    for message_bytes in [1 << 16, 2 << 20] {
-        assert!(
-            beside_unread_uploads(message_bytes, 1 << 30)
-                .await
-                .is_none()
-        );
+    for (message_bytes, total_bytes) in
+        [(1 << 16, 1 << 30), (2 << 20, 1 << 30), (1 << 16, 32 << 20)]
+    {
+        let failure = beside_unread_uploads(message_bytes, total_bytes).await;
+        assert!(failure.is_none(), "{failure:?}");
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unread_uploads_above_the_limit_fail_and_name_it() {
-    let error = beside_unread_uploads(1 << 16, 1 << 20).await.unwrap();
-    assert!(error.message().contains("max_unread_bytes"), "{error}");
-}
-
-/// Checks other calls once 28 uploads have filled their windows or failed. Returns the first error.
-async fn beside_unread_uploads(message_bytes: usize, limit: usize) -> Option<Status> {
-    let server = blixard_rpc::serve(Handler::router())
-        .iroh_with(move |it| IrohServer::new(it).max_unread_bytes(limit));
+/// Checks other calls once 28 uploads have used up their windows or their credit. Returns the first error.
+async fn beside_unread_uploads(message_bytes: usize, total_bytes: usize) -> Option<Status> {
+    let server = blixard_rpc::serve(Handler::router()).max_inbound_bytes(total_bytes);
     let server = server.bind("127.0.0.1:0").spawn().await.unwrap();
     // A client with a relay is far, also if the relay is down.
     let relays = vec!["http://127.0.0.1:1".parse().unwrap()];
@@ -133,7 +125,10 @@ async fn beside_unread_uploads(message_bytes: usize, limit: usize) -> Option<Sta
         uploads.spawn(async move { client.ignore(chunks).await });
         filling.push(async move {
             for _ in 0..FAR_STREAM_WINDOW_BYTES as usize / message_bytes + 1 {
-                let _ = sender.send(Bytes::from(vec![7; message_bytes])).await;
+                let sent = sender.send(Bytes::from(vec![7; message_bytes]));
+                if timeout(Duration::from_secs(3), sent).await.is_err() {
+                    break;
+                }
             }
             sender
         });
