@@ -75,7 +75,7 @@ pub(super) async fn send_singly(
     if is_late && failed == 0 {
         result = Err(Delivery::out_of_order());
     }
-    for message in Batch::written(messages).into_iter().skip(taken) {
+    for message in Batch::written(messages).skip(taken) {
         let request = Request::new(method, Codec::Postcard, Body::one(message));
         let sent = channel.dispatch(request).await;
         failed += usize::from(is_late || sent.is_err());

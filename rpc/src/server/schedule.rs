@@ -2,7 +2,7 @@
 //!
 //! With several workers, [`Runners`] run each call that is not inline, so that a handler that computes delays no other call. The
 //! caller of a one-way method cannot await its effect. Later calls therefore begin only when its handler
-//! has ended or waits.
+//! has ended or waits. A `Sequencer` makes the later one-way calls wait for its end.
 
 use std::{
     future::poll_fn,

@@ -52,9 +52,8 @@ impl Carrier {
             let mut calls = FuturesUnordered::new();
             poll_fn(|cx| {
                 loop {
-                    let added = match shared.take(cx, calls.is_empty()) {
-                        Some(added) => added,
-                        None => return Poll::Ready(()),
+                    let Some(added) = shared.take(cx, calls.is_empty()) else {
+                        return Poll::Ready(());
                     };
                     // A layer of the client may panic.
                     calls.extend(

@@ -41,7 +41,8 @@ impl OnewayShares {
         // A call that begins before the hello keeps its shares.
         let places = state
             .services()
-            .map_or(DEFAULT_MAX_CALLS.into(), |_| state.places.limit() as u64);
+            .map_or(DEFAULT_MAX_CALLS as usize, |_| state.places.limit())
+            as u64;
         let all = u64::from(ONEWAY_SHARES);
         let credit_bytes = state.credit.announced_bytes().unwrap_or(MAX_CREDIT_BYTES) as u64;
         let shares =

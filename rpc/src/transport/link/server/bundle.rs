@@ -71,7 +71,7 @@ impl Bundle {
         if guard.0.first_gap().is_some() {
             Box::pin(close_gaps(&state.link, guard)).await;
         }
-        let calls = self.messages.into_iter().zip((0..self.calls).rev());
+        let calls = self.messages.zip((0..self.calls).rev());
         let calls = calls.map(|(message, later_calls)| {
             let head = RequestHead::decode_within(&self.head, state.sizes)
                 .expect("the lane has decoded it");

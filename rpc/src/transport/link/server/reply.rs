@@ -275,7 +275,7 @@ impl<L: Link, D: Dispatch> Reply<L, D> {
             () = sleep_past(self.deadline) => Some(Status::deadline_exceeded("the response was not read to its end before the deadline")),
         };
         // The reset can discard the first frame of the stream, and the client would then wait for ever.
-        if let Some(status) = status.or(writer.discarded.clone()) {
+        if let Some(status) = status.or_else(|| writer.discarded.clone()) {
             self.fail(&status);
         }
     }

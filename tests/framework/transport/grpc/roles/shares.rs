@@ -170,8 +170,8 @@ async fn unread_responses_of_viewers_leave_room_for_nodes_and_operators() {
         timeout(PATIENCE, items).await.unwrap().unwrap()
     }));
     let unread = unread.await;
-    // The first responses fill the limit, and then make way for those that wait.
-    timeout(PATIENCE, node.subject.ended(1)).await.unwrap();
+    // The first responses fill the limit. They make way after five seconds, which the server checks every five seconds.
+    sleep(Duration::from_secs(11)).await;
     let read = join_all(unread.into_iter().map(Streaming::collect));
     let read = timeout(PATIENCE, read).await.unwrap();
     let refused = read.iter().filter_map(|it| it.as_ref().err());
