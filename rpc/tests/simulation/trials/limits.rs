@@ -218,7 +218,8 @@ pub async fn memory(sim: &Simulation) -> Rig {
         let unread = caller.burst(usize::from(rig.one_in(2)), || Plan {
             reply_bytes: 1_000_000,
             items: 5,
-            stall: 4 * SECOND,
+            // The server looks every five seconds whether the client has read since then.
+            stall: 12 * SECOND,
             ..Shape::Download.quick()
         });
         assert!(
