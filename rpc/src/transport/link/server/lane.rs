@@ -73,7 +73,9 @@ pub(super) async fn serve<L: Link, D: Dispatch>(
         }
     });
     let mut pump = Pump::new(send, reader, outbox, requests);
-    match pump.run().await {
+    let end = pump.run().await;
+    state.on_inbox.notify_waiters();
+    match end {
         LaneEnd::Finished => {
             pump.send.finish();
             let limit = if L::IS_BYTE_STREAM {

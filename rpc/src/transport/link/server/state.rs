@@ -70,7 +70,7 @@ pub(super) struct State<L: Link, D> {
     pub(super) budget: Budget,
     pub(super) calls: Calls,
     unread: Unread,
-    /// Notified when a stream of requests has begun on a lane.
+    /// Notified when a stream of requests has begun on a lane, and when a lane has ended.
     pub(super) on_inbox: Notify,
     /// The one-way calls of each priority.
     sequencers: [OnceLock<Sequencer>; Priority::ALL.len()],

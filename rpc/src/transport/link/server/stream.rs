@@ -12,7 +12,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::future::OptionFuture;
 
-use super::state::{State, deadline};
+use super::state::{LaneOutbox, State, deadline};
 use crate::{
     call::{Body, Dispatch, Response, Subscribed, observe},
     message::{Metadata, Status},
@@ -169,12 +169,22 @@ pub(super) async fn serve_moved<L: Link, D: Dispatch>(
     let mut stopped = pin!(send.stopped());
     // The stream can overtake the beginning of its call.
     let begun = until(&state.on_inbox, || {
-        let mut lanes = state.lanes().into_iter();
-        lanes.find_map(|lane| Some((lane.calls(|inboxes| inboxes.get(&id).cloned())?, lane)))
+        let lanes = state.lanes();
+        let inbox_of = |lane: &Arc<LaneOutbox<L>>| {
+            let inbox = lane.calls(|inboxes| inboxes.get(&id).cloned())?;
+            Some((inbox, Arc::clone(lane)))
+        };
+        let found = lanes.iter().find_map(inbox_of);
+        // After a drain, the call never begins. Its client learns that only from the end of the connection, which waits for this stream.
+        let is_too_late = state.is_draining() && lanes.iter().all(|lane| lane.is_closed());
+        (found.is_some() || is_too_late).then_some(found)
     });
-    let (inbox, lane) = select! {
+    let begun = select! {
         begun = begun => begun,
-        () = &mut stopped => return,
+        () = &mut stopped => None,
+    };
+    let Some((inbox, lane)) = begun else {
+        return;
     };
     let upload = state.add_upload(inbox.is_critical());
     reader.allow_data();
