@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The evidence from which [`silence`](super::silence) concludes that a peer is lost.
+/// The evidence from which `silence` concludes that a peer is lost.
 pub trait Pulse {
     /// Returns the packet counters of the connection.
     fn packets(&self) -> Packets {
