@@ -14,17 +14,16 @@ use std::{
 use futures_util::{FutureExt as _, future::OptionFuture};
 use iroh::{
     Endpoint, SecretKey,
-    endpoint::{Connection, Incoming},
+    endpoint::{Connection, Incoming, ServerConfig},
     protocol::{AcceptError, DynProtocolHandler, ProtocolHandler},
 };
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    config::{ALPN, KEEP_ALIVE, ROAMING_TIMEOUT},
+    config::{ALPN, FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
     congestion::Distance,
     duplex::Served,
-    handshakes::Handshakes,
     link::IrohLink,
     network::NetworkConfig,
     peer::IrohPeer,
@@ -275,6 +274,7 @@ impl IrohServer {
         self.add_gauges();
         let others = self.0.settings.others.iter().map(|(alpn, _)| alpn.clone());
         let alpns: Vec<_> = std::iter::once(ALPN.to_vec()).chain(others).collect();
+        endpoint.set_alpns(alpns.clone());
         let settings = self.0.settings.network.clone().map(|mut network| {
             if let Some(limit) = self
                 .0
@@ -284,7 +284,14 @@ impl IrohServer {
             {
                 network.liveness.get_or_insert_default().timeout = limit;
             }
-            let of = |distance| network.transport(distance, network.keep_alive());
+            let of = |distance| {
+                let config = endpoint.create_server_config_builder(alpns.clone());
+                Arc::new(
+                    config
+                        .set_transport_config(network.transport(distance, network.keep_alive()))
+                        .build(),
+                )
+            };
             // Near clients keep the settings of the endpoint, unless these would end a silence too early.
             [
                 (self.0.settings.max_silence > Some(ROAMING_TIMEOUT)).then(|| of(Distance::Near)),
@@ -295,11 +302,7 @@ impl IrohServer {
         let accepting = accept_loop(
             self.clone(),
             endpoint.clone(),
-            Arc::new(Handshakes::new(
-                &endpoint,
-                alpns,
-                settings.unwrap_or_default(),
-            )),
+            settings.unwrap_or_default(),
             Arc::clone(&drained),
         );
         ServerHandle {
@@ -747,11 +750,11 @@ impl ServerHandle {
     }
 }
 
-/// Accepts connections.
+/// Accepts connections. `settings` replace those of the endpoint for near and for far clients.
 async fn accept_loop(
     server: IrohServer,
     endpoint: Endpoint,
-    answers: Arc<Handshakes>,
+    settings: [Option<Arc<ServerConfig>>; 2],
     drained: Arc<Notify>,
 ) {
     let (mut handshakes, mut turns) = (JoinSet::new(), Turns::<Incoming>::default());
@@ -770,49 +773,80 @@ async fn accept_loop(
         }
         let now = Instant::now();
         if server.is_draining() {
-            turns.take_all().for_each(Handshakes::turn_away);
+            // An agent would take a refusal for overload. It repeats its packet until the successor answers.
+            turns.take_all().for_each(|it| {
+                if offers(&it, PATIENT_ALPN) {
+                    it.ignore()
+                } else {
+                    it.refuse()
+                }
+            });
         }
-        turns.expire(now).for_each(|it| answers.defer(it));
+        // The repeated packets of thousands of agents would overflow the socket. Other clients would fail.
+        turns.expire(now).for_each(|it| {
+            if offers(&it, PATIENT_ALPN) {
+                it.refuse()
+            } else {
+                it.ignore()
+            }
+        });
         while handshakes.len() < server.0.settings.config.max_handshakes.max(1)
             && let Some((turn, incoming)) = turns.next(now)
         {
-            handshakes.spawn(
-                handshake(server.clone(), incoming, Arc::clone(&answers)).map(move |()| turn),
-            );
+            handshakes
+                .spawn(handshake(server.clone(), incoming, settings.clone()).map(move |()| turn));
         }
     }
 }
 
-async fn handshake(server: IrohServer, incoming: Incoming, answers: Arc<Handshakes>) {
+fn offers(incoming: &Incoming, wanted: &[u8]) -> bool {
+    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
+    let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
+    alpns.any(|alpn| alpn == wanted)
+}
+
+async fn handshake(
+    server: IrohServer,
+    incoming: Incoming,
+    [near, far]: [Option<Arc<ServerConfig>>; 2],
+) {
     let from = incoming.remote_addr();
     let connected = async {
-        let Some((accepting, alpn)) = answers.begin(incoming).await? else {
-            return Ok(None);
+        let mut accepting = match far.filter(|_| offers(&incoming, FAR_ALPN)).or(near) {
+            Some(settings) => incoming.accept_with(settings)?,
+            None => incoming.accept()?,
         };
-        let others = &server.0.settings.others;
-        Ok(Some(
-            match others.iter().position(|(other, _)| *other == alpn) {
-                Some(at) => (Some(at), others[at].1.on_accepting(accepting).await?),
-                None => (None, accepting.await?),
-            },
-        ))
+        if server.0.settings.others.is_empty() {
+            return Ok((None, accepting.await?));
+        }
+        let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
+        let mut others = server.0.settings.others.iter();
+        match others.position(|(other, _)| *other == alpn) {
+            Some(at) => {
+                let connection = server.0.settings.others[at]
+                    .1
+                    .on_accepting(accepting)
+                    .await?;
+                Ok((Some(at), connection))
+            }
+            None => Ok((None, accepting.await?)),
+        }
     };
-    let connected: Result<Option<(_, Connection)>, AcceptError> =
+    let connected: Result<(_, Connection), AcceptError> =
         match timeout(server.0.settings.config.handshake_timeout, connected).await {
             Ok(connected) => connected,
             Err(_) => return tracing::debug!(?from, "a handshake took too long"),
         };
     match connected {
         // The connection is closed at once. The accept loop waits for this.
-        Ok(Some((None, connection))) if server.is_draining() => {
+        Ok((None, connection)) if server.is_draining() => {
             server.serve(IrohLink::accepted(connection)).await
         }
         // A task of its own outlives the accept loop, so that a shutdown can drain the connection. It also isolates panics.
-        Ok(Some((None, connection))) => {
+        Ok((None, connection)) => {
             spawn(async move { server.serve(IrohLink::accepted(connection)).await });
         }
-        Ok(None) => {}
-        Ok(Some((Some(at), connection))) => {
+        Ok((Some(at), connection)) => {
             spawn(async move { server.serve_other(at, connection).await });
         }
         Err(error) => tracing::debug!(?from, error = %OneLine(&error), "a handshake failed"),

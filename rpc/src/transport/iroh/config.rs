@@ -1,6 +1,6 @@
 //! QUIC settings of iroh endpoints.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use iroh::{
     Endpoint, SecretKey,
@@ -49,8 +49,11 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 /// This window has at most 3,600 packets, in which random losses of any rate leave at most 900 gaps.
 pub(super) const FAR_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-/// Further ALPN with which a client asks for the settings of a far connection. If the server selects it, the client dials again.
-pub(super) const FAR_ALPN: &[u8] = b"blixard-rpc/far/2";
+/// Further ALPN with which a client asks for the settings of a far connection. No server selects it.
+pub const FAR_ALPN: &[u8] = b"blixard-rpc/far";
+
+/// Further ALPN of an agent that comes back later if its handshake is refused. No server selects it.
+pub(super) const PATIENT_ALPN: &[u8] = b"blixard-rpc/patient";
 
 /// Number of bytes that a peer may send on a connection ahead of the readers: the windows of 64 streams that are not read at all.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
@@ -86,6 +89,18 @@ pub(super) fn transport_builder(idle_timeout: Duration) -> QuicTransportConfigBu
         .congestion_controller_factory(cubic())
         .keep_alive_interval(KEEP_ALIVE)
         .max_idle_timeout(idle_timeout.try_into().ok())
+}
+
+/// Limits an endpoint to the classical key exchanges, whichever features of iroh the program has.
+///
+/// A server reads [`FAR_ALPN`] and [`PATIENT_ALPN`] from the first packet of a handshake. iroh shows them only if that packet holds
+/// the whole hello of TLS, and rustls always sends a key of ML-KEM if it has that exchange. Such a key alone fills a packet.
+pub(super) fn with_short_hello(builder: Builder) -> Builder {
+    let mut provider = rustls::crypto::CryptoProvider::clone(&iroh::tls::default_provider());
+    provider
+        .kx_groups
+        .retain(|group| !group.name().post_quantum_secure());
+    builder.crypto_provider(Arc::new(provider))
 }
 
 /// Binds an endpoint for calls, with [`transport_config`] and the ALPN of this protocol. Prefer [`serve`](crate::serve) and

@@ -10,10 +10,10 @@ use iroh::{
 
 use super::{
     accept::IrohServer,
-    config::{KEEP_ALIVE, ROAMING_TIMEOUT},
+    config::{FAR_ALPN, KEEP_ALIVE, PATIENT_ALPN, ROAMING_TIMEOUT},
     congestion::Distance,
     duplex::Terms,
-    error::{explain_dial, is_deferral, is_refusal, is_violation},
+    error::{explain_dial, is_refusal, is_violation},
     handle::{Dial, EndpointHandle},
     link::IrohLink,
     network::{NO_RELAY, NetworkConfig},
@@ -25,7 +25,7 @@ use super::{
 use crate::{
     call::Connect,
     message::{Result, Status},
-    platform::{Instant, random_u64, sleep, text::no_answer, timeout},
+    platform::{Instant, sleep, text::no_answer, timeout},
     transport::link::{CloseCode, Connection, Credential, LivenessConfig},
 };
 
@@ -203,11 +203,7 @@ impl IrohConnector {
                 .dial(address.clone(), &self.settings(distance))
                 .await
             {
-                Err(error) if is_deferral(&error) => {}
-                // An agent waits for the successor of a server that shuts down.
-                Err(error) if self.offer.is_some() && is_refusal(&error) => {
-                    sleep(Duration::from_millis(500 + random_u64() % 1000)).await;
-                }
+                Err(error) if self.offer.is_some() && is_refusal(&error) => {}
                 result => break result,
             }
         };
@@ -234,7 +230,13 @@ impl IrohConnector {
             matches!(distance, Distance::Far),
             self.liveness.keep_alive(),
         );
-        let options = ConnectOptions::new();
+        let is_patient = self.offer.is_some();
+        let alpns = [
+            is_far.then_some(FAR_ALPN),
+            is_patient.then_some(PATIENT_ALPN),
+        ];
+        let options = ConnectOptions::new()
+            .with_additional_alpns(alpns.into_iter().flatten().map(Vec::from).collect());
         let options = match self.network.as_ref().filter(|_| {
             is_far || keep_alive > KEEP_ALIVE || self.liveness.timeout > ROAMING_TIMEOUT
         }) {
@@ -249,7 +251,7 @@ impl IrohConnector {
         Dial {
             distance,
             options,
-            is_patient: self.offer.is_some(),
+            is_patient,
         }
     }
 

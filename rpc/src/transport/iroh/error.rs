@@ -53,11 +53,6 @@ pub(crate) fn explain_bind(error: &BindError, address: Option<SocketAddr>) -> St
     }
 }
 
-/// Returns whether the server is too busy for the handshake.
-pub(super) fn is_deferral(error: &ConnectError) -> bool {
-    matches!(connection_error(error), Some(ConnectionError::ConnectionClosed(close)) if close.error_code == TransportErrorCode::CRYPTO_BUFFER_EXCEEDED)
-}
-
 /// Returns whether the server has refused to begin the handshake.
 pub(super) fn is_refusal(error: &ConnectError) -> bool {
     matches!(connection_error(error), Some(ConnectionError::ConnectionClosed(close)) if close.error_code == TransportErrorCode::CONNECTION_REFUSED)

@@ -17,7 +17,7 @@ use iroh::{
 };
 use tokio::sync::mpsc;
 
-use super::{config::ALPN, congestion::Distance, error::is_deferral, far};
+use super::{config::ALPN, congestion::Distance, error::is_refusal};
 use crate::platform::{Instant, bound_sockets, lock, random_u64, sleep, sleep_until, spawn};
 
 /// Handle of an endpoint that belongs either to the user or to this crate.
@@ -33,7 +33,7 @@ pub(crate) struct EndpointHandle {
 pub(crate) struct Dial {
     pub(super) distance: Distance,
     pub(super) options: ConnectOptions,
-    /// Whether the client is one of many agents, which give way to other clients.
+    /// Whether a busy server may defer the handshake.
     pub(super) is_patient: bool,
 }
 
@@ -42,7 +42,7 @@ struct Shared {
     endpoint: Mutex<Endpoint>,
     is_punching: AtomicBool,
     successors: Mutex<Vec<(Connection, Distance)>>,
-    /// The servers that have deferred this client, how often, and until when.
+    /// The hubs that have deferred this agent, how often, and until when.
     deferrals: Mutex<HashMap<EndpointId, (u32, Instant)>>,
 }
 
@@ -106,35 +106,28 @@ impl EndpointHandle {
         self.in_use.as_ref().is_some_and(mpsc::Sender::is_closed)
     }
 
-    /// Dials, once the server's last deferral has passed.
+    /// Makes one handshake, once the server's last deferral has passed.
     pub(super) async fn dial(
         &self,
         to: EndpointAddr,
         dial: &Dial,
     ) -> Result<Connection, ConnectError> {
         let (peer, deferrals) = (to.id, &self.shared.deferrals);
-        let deferral = lock(deferrals).get(&peer).copied();
+        let deferral = lock(deferrals)
+            .get(&peer)
+            .copied()
+            .filter(|_| dial.is_patient);
         if let Some((_, until)) = deferral {
             sleep_until(until).await;
         }
-        let (endpoint, options) = (self.current(), dial.options.clone());
-        let result = match dial.distance {
-            Distance::Near => endpoint
-                .connect_with_opts(to, ALPN, options)
-                .await?
-                .await
-                .map_err(ConnectError::from),
-            Distance::Far => far::dial(&endpoint, (&to, ALPN), options, !dial.is_patient).await,
-        };
-        if result.as_ref().is_err_and(is_deferral) {
+        let connecting = self
+            .current()
+            .connect_with_opts(to, ALPN, dial.options.clone())
+            .await?;
+        let result = connecting.await.map_err(ConnectError::from);
+        if dial.is_patient && result.as_ref().is_err_and(is_refusal) {
             let count = deferral.map_or(1, |it| it.0.saturating_add(1));
-            lock(deferrals).insert(
-                peer,
-                (
-                    count,
-                    Instant::now() + deferral_time(count, dial.is_patient),
-                ),
-            );
+            lock(deferrals).insert(peer, (count, Instant::now() + deferral_time(count)));
         } else {
             lock(deferrals).remove(&peer);
         }
@@ -192,11 +185,7 @@ const PUNCH_INTERVAL: Duration = Duration::from_secs(5);
 const SUCCESSOR_TIME: Duration = Duration::from_secs(2);
 
 /// Returns a random pause. Unlike a back-off, it can be very short, so that the hub is never idle.
-fn deferral_time(count: u32, is_patient: bool) -> Duration {
-    let longest_ms = match count {
-        _ if !is_patient => 200,
-        1 => 5000,
-        _ => 20_000,
-    };
+fn deferral_time(count: u32) -> Duration {
+    let longest_ms = if count == 1 { 5000 } else { 20_000 };
     Duration::from_millis(random_u64() % longest_ms)
 }

@@ -25,7 +25,7 @@ use super::{
         ROAMING_TIMEOUT, STREAM_WINDOW_BYTES,
     },
     congestion::Distance,
-    error::{is_answer, is_deferral},
+    error::is_answer,
     handle::{Dial, EndpointHandle},
     paths::Reminders,
     port,
@@ -432,10 +432,7 @@ impl Pulse for IrohLink {
                 Duration::MAX
             });
             sleep(self.keep_alive * 3 / 2 + round_trip.unwrap_or_default() * 4 + back_off).await;
-            if new
-                .as_ref()
-                .is_err_and(|error| dial.is_patient || is_deferral(error))
-            {
+            if dial.is_patient && new.is_err() {
                 // A hub that defers handshakes may also be losing packets.
                 sleep(IDLE_TIMEOUT).await;
             }

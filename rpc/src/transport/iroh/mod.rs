@@ -21,9 +21,7 @@ mod congestion;
 mod connect;
 mod duplex;
 mod error;
-mod far;
 mod handle;
-mod handshakes;
 mod link;
 pub(crate) mod network;
 mod outgoing;
@@ -42,10 +40,9 @@ mod turns;
 pub(crate) use self::network::{NetworkConfig, Reach};
 pub use self::{
     accept::{AcceptConfig, IrohServer, SHUTDOWN_GRACE, ServerHandle},
-    config::{ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
+    config::{ALPN, FAR_ALPN, IDLE_TIMEOUT, KEEP_ALIVE, ROAMING_TIMEOUT, bind, transport_config},
     congestion::Congestion,
     connect::{CONNECT_TIMEOUT, IrohConnection, IrohConnector},
-    far::dial_far,
     peer::IrohPeer,
     relays::parse_relay,
 };

@@ -12,7 +12,7 @@ use iroh_relay::tls::{CaTlsConfig, default_provider};
 use rustls_pki_types::CertificateDer;
 
 use super::{
-    config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder},
+    config::{FAR_STREAM_WINDOW_BYTES, ROAMING_TIMEOUT, transport_builder, with_short_hello},
     congestion::{Congestion, Distance, FAR_LOSS_THRESHOLDS, Factory},
     token::{self, Tokens},
 };
@@ -184,8 +184,8 @@ impl NetworkConfig {
                 .relay_mode(RelayMode::Custom(relays.clone()))
                 .address_lookup(AtRelays(self.relays().to_vec())),
         };
-        let mut builder =
-            builder.transport_config(self.transport(Distance::Near, self.keep_alive()));
+        let mut builder = with_short_hello(builder)
+            .transport_config(self.transport(Distance::Near, self.keep_alive()));
         if !self.uses_public_dns() {
             builder = without_public_dns(builder);
         }

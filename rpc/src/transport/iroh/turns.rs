@@ -79,7 +79,7 @@ const MAX_WAITING: usize = 512;
 /// time, and must not hold up others.
 const TURN_TIME: Duration = Duration::from_millis(500);
 
-/// Time after which a waiting packet is deferred.
+/// Time after which a waiting packet is forgotten. Its client repeats it, unless it has given up.
 const QUEUE_TIME: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

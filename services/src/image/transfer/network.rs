@@ -16,7 +16,7 @@ use std::{
 use blixard_rpc::{
     Channel, Code, Context, Pool, Status, Streaming,
     transport::iroh::{
-        CONNECT_TIMEOUT, IDLE_TIMEOUT, IrohConnector, IrohPeer, KEEP_ALIVE, dial_far,
+        CONNECT_TIMEOUT, FAR_ALPN, IDLE_TIMEOUT, IrohConnector, IrohPeer, KEEP_ALIVE,
     },
 };
 use futures_util::StreamExt as _;
@@ -143,24 +143,24 @@ impl Net {
 
     /// Opens a connection for fetching content.
     pub(crate) async fn dial(&self, address: EndpointAddr) -> Result<Connection, String> {
-        let options = ConnectOptions::new().with_transport_config(windows());
+        let mut options = ConnectOptions::new().with_transport_config(windows());
         // The provider then sends with a congestion control that tolerates loss.
         let is_public = |it: &SocketAddr| match it.ip().to_canonical() {
             IpAddr::V4(ip) => !ip.is_private() && !ip.is_loopback(),
             IpAddr::V6(ip) => !ip.is_unique_local() && !ip.is_loopback(),
         };
-        let has_relay = self
+        if self
             .endpoint
             .addr()
             .relay_urls()
             .chain(address.relay_urls())
             .next()
-            .is_some();
+            .is_some()
+            || address.ip_addrs().any(is_public)
+        {
+            options = options.with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+        }
         let dialling = async {
-            if has_relay || address.ip_addrs().any(is_public) {
-                let dialled = dial_far(&self.endpoint, (&address, iroh_blobs::ALPN), options).await;
-                return dialled.map_err(|error| error.to_string());
-            }
             let connecting = self
                 .endpoint
                 .connect_with_opts(address, iroh_blobs::ALPN, options);

@@ -3,7 +3,7 @@
 use blixard_harness::net::soon;
 use blixard_rpc::{
     NetworkConfig, Router, serve,
-    transport::iroh::{ALPN, IrohConnector, dial_far},
+    transport::iroh::{ALPN, FAR_ALPN, IrohConnector},
 };
 use iroh::endpoint::ConnectOptions;
 
@@ -23,8 +23,9 @@ async fn a_peer_is_dialled_after_a_far_connection_to_it() {
             .bind()
             .await
             .unwrap();
-        let far = dial_far(&endpoint, (&address, ALPN), ConnectOptions::new());
-        let far = far.await.unwrap();
+        let options = ConnectOptions::new().with_additional_alpns(vec![FAR_ALPN.to_vec()]);
+        let far = endpoint.connect_with_opts(address.clone(), ALPN, options);
+        let far = far.await.unwrap().await.unwrap();
         // The tickets for resuming the TLS session arrive together with this frame.
         soon(async {
             while far.stats().frame_rx.handshake_done == 0 {
@@ -48,17 +49,4 @@ async fn a_peer_is_dialled_after_a_far_connection_to_it() {
             .unwrap();
         soon(connection.hello()).await.unwrap();
     }
-}
-
-/// A key of ML-KEM does not fit into the first packet, so the server cannot read the hello from it.
-#[tokio::test]
-async fn a_client_offers_the_post_quantum_key_exchange() {
-    let builder = NetworkConfig::new().endpoint().clear_ip_transports();
-    let builder = builder.alpns(vec![ALPN.to_vec()]).bind_addr("127.0.0.1:0");
-    let server = builder.unwrap().bind().await.unwrap();
-    let ticket = blixard_rpc::transport::iroh::IrohPeer::from(server.addr()).ticket();
-    let _client = tokio::spawn(blixard_rpc::connect(ticket).into_future());
-    let incoming = soon(server.accept()).await.unwrap();
-    assert!(incoming.decrypt().unwrap().alpns().is_none());
-    server.close().await;
 }
